@@ -8,7 +8,7 @@
 //! ```toml
 //! [dependencies]
 //! metawatch = { git = "URL", default-features = false }
-//! async-nats = "0.51"
+//! async-nats = "0.53"
 //! futures-util = "0.3"
 //! serde_json = "1"
 //! tokio = { version = "1", features = ["macros", "rt", "time"] }

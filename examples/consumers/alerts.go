@@ -5,6 +5,7 @@
 //	NATS_URL=nats://host1:4222,nats://host2:4222 NATS_USER=pager NATS_PASSWORD=… go run .
 //
 // In operator mode, set NATS_CREDS to a credentials file instead of the user and password.
+// Use nats.go 1.54 or later, because one message with a malformed status header crashes older clients.
 package main
 
 import (

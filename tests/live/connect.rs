@@ -3,6 +3,7 @@
 mod authentication;
 mod dns;
 mod failover;
+mod trust;
 
 use std::net::TcpListener;
 use std::time::Duration;

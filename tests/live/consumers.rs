@@ -7,6 +7,7 @@
 //! A pager is one of the example subscribers, which prints a line whenever it would page someone or resolve a
 //! page.
 
+mod odd_headers;
 mod operator_mode;
 mod pagers;
 
@@ -15,12 +16,14 @@ use std::time::Duration;
 
 use async_nats::{Client, ConnectOptions};
 use futures_util::StreamExt;
+use metawatch::event::heartbeat::Status;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use self::pagers::{PASSWORD, Pagers};
 use crate::cluster::application::Application;
 use crate::cluster::sidecar::Sidecar;
+use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, tested_version};
 use crate::fixtures::server::Server;
 
@@ -44,6 +47,12 @@ fn accounts(password: &str) -> String {
     let accounts = read("examples/deploy/user.conf").replacen("users: [", &users, 1);
     let placeholders = [r#""change-me""#, "$METAWATCH_PASSWORD", "$APP_PASSWORD", "$ALERTS_PASSWORD"];
     placeholders.iter().fold(accounts, |text, it| text.replace(it, &format!("{password:?}")))
+}
+
+/// Starts three servers without TLS.
+async fn plain_cluster(advertised: bool) -> Cluster {
+    let layout = Layout { accounts: Some(accounts(PASSWORD)), advertised, ..Layout::cluster(3) };
+    Cluster::start(layout.version(tested_version().as_deref())).await.unwrap()
 }
 
 /// Three servers that require TLS, so the harness's plain clients cannot connect. `allow_non_tls` is not an
@@ -244,6 +253,19 @@ async fn rust_pagers_page_when_their_server_freezes() {
         pagers.expect(&["-META_001"]).await;
     }
     pagers.step("the end");
+}
+
+#[tokio::test]
+async fn rust_pager_fails_over_to_discovered_server_without_tls() {
+    let mut cluster = plain_cluster(true).await;
+    let mut watch = cluster.watch(Watching::default()).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    let pager = pagers::rust_copies(1, &cluster.url("s3"), "pager");
+    let mut pagers = Pagers::start("a healthy system", pager, None, &cluster.dir());
+    sleep(HOLD).await;
+    pagers.step("a freeze of its only configured server");
+    cluster.freeze("s3").unwrap();
+    pagers.expect(&["+: s3 "]).await;
 }
 
 #[tokio::test]

@@ -10,7 +10,9 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use super::connect::Operator;
-use crate::cluster::LONG;
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::{Cluster, LONG, Layout, tested_version};
+use crate::fixtures::BINARY;
 use crate::fixtures::forward::Mock;
 use crate::fixtures::http::{free_address, send_raw};
 use crate::fixtures::program::{metawatch, run};
@@ -64,6 +66,23 @@ async fn page_text(address: SocketAddr) -> String {
         .and_then(|it| it.split("</noscript>").next())
         .unwrap_or("")
         .to_owned()
+}
+
+/// The other servers stop advertising a server when it crashes, which must not make it look retired.
+#[tokio::test]
+async fn rejected_password_does_not_hide_earlier_crash() {
+    let layout = Layout { advertised: true, ..Layout::cluster(3).version(tested_version().as_deref()) };
+    let (mut cluster, page) = (Cluster::start(layout).await.unwrap(), free_address());
+    let flags = ["--listen", &page.to_string()];
+    let watcher = Sidecar::start(&cluster, BINARY.as_ref(), "watcher", &cluster.url("s1"), &flags).unwrap();
+    wait_for("3 of 3 peers online", async || watcher.log()).await;
+    cluster.kill("s3").unwrap();
+    wait_for("s3 crashed", async || watcher.log()).await;
+    cluster.set_extra("accounts { SYS { users: [{ user: admin, password: new }] } }");
+    cluster.reload("s2").unwrap();
+    cluster.reload("s1").unwrap();
+    let text = wait_for("rejected the credentials of", async || page_text(page).await).await;
+    assert!(text.contains(BY_SOME), "{text}");
 }
 
 #[tokio::test]

@@ -69,6 +69,7 @@ pub(super) async fn https() -> (Mock, std::net::SocketAddr, String) {
     let key = rcgen::KeyPair::generate().unwrap();
     let own = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().self_signed(&key).unwrap();
     let private = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
+    #[expect(deprecated, reason = "any provider will do for a mock")]
     let config = ServerConfig::builder().with_no_client_auth();
     let config = config.with_single_cert(vec![own.der().clone()], private).unwrap();
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));

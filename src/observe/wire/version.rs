@@ -118,8 +118,8 @@ pub(crate) fn has_message_tracing(text: &str) -> bool {
     release(text) >= Some((2, 11))
 }
 
-/// Whether a server reports each client's account to that client (nats-server `server/client.go`,
-/// `processPing`).
-pub(crate) fn reports_account(text: &str) -> bool {
+/// Whether a server sends another `INFO` after authentication, which also names the client's account
+/// (nats-server `server/client.go`, `processPing`).
+pub(crate) fn sends_info_after_connect(text: &str) -> bool {
     release(text) >= Some((2, 12))
 }

@@ -16,7 +16,7 @@ use crate::base::name::{base62, printable, shortened};
 use crate::base::stamp::Stamp;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{Env, Secret, resolve_secret};
-use crate::shell::nats::connect::{authorities, public_authorities};
+use crate::shell::nats::connect::{authorities, public_authorities, tls_config_builder};
 use crate::shell::text_file;
 use crate::tools::forward::Post;
 use crate::tools::forward::answer::Answer;
@@ -95,7 +95,8 @@ impl Header {
     fn read(&self, env: &Env) -> Result<HeaderValue, Failure> {
         let name = format!("the header {}", self.name);
         let value = resolve_secret(&name, self.value.expose(), env)?;
-        let mut value = HeaderValue::from_str(value.expose()).map_err(|_| {
+        // Unlike `from_str`, `from_bytes` accepts text that isn't ASCII.
+        let mut value = HeaderValue::from_bytes(value.expose().as_bytes()).map_err(|_| {
             Failure::new(
                 FailureKind::Config,
                 format!("{name} has a value with line breaks or control characters"),
@@ -205,7 +206,7 @@ impl HttpReceiver {
             headers.append(&header.name, header.read(&self.env).map_err(|failure| failure.to_string())?);
         }
         headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
-        if let Some(key) = key.and_then(|key| HeaderValue::from_str(&printable(key)).ok()) {
+        if let Some(key) = key.and_then(|key| HeaderValue::from_bytes(printable(key).as_bytes()).ok()) {
             headers.entry("idempotency-key").or_insert(key);
         }
         // Mark an outdated notification with a header instead of a JSON field, because a plain webhook must
@@ -321,7 +322,7 @@ pub(super) fn tls_config(ca: Option<&Path>) -> Result<ClientConfig, Failure> {
     if let Some(path) = ca {
         roots.add_parsable_certificates(authorities("--receiver-tlsca:", path, text_file::read(path))?);
     }
-    Ok(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+    Ok(tls_config_builder().with_root_certificates(roots).with_no_client_auth())
 }
 
 #[cfg(test)]
@@ -357,6 +358,15 @@ mod tests {
         );
         let post = Post { receiver: 0, key: None, body: "{}".into() };
         receiver.expect("a receiver").post(&post, false, Stamp::new(0, 0)).await.answer
+    }
+
+    #[test]
+    fn header_value_may_be_unicode_but_not_multiline() {
+        let env = Env::default();
+        let parse = |text: &str| Header::parse("--webhook-header", &Secret::from(text), &env);
+        let value = parse("Team: Zürich").and_then(|header| header.read(&env)).expect("a value");
+        assert_eq!(value.as_bytes(), "Zürich".as_bytes());
+        assert!(parse("Team: a\r\nOther: b").is_err());
     }
 
     #[test]

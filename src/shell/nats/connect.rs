@@ -15,6 +15,8 @@ use tokio::sync::{OnceCell, mpsc};
 use tokio::time::{sleep, timeout};
 
 mod account;
+mod advertised;
+mod client_versions;
 mod credential_source;
 mod diagnose;
 mod dial;
@@ -25,6 +27,7 @@ mod first_server;
 mod greeting;
 mod inbox;
 mod lookup;
+mod no_failover;
 mod port;
 mod rejection;
 mod servers;
@@ -38,6 +41,7 @@ use crate::base::rejection::{Attempt, Rejection};
 use crate::observe::epoch::REPLIES_MAX;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::ConnectConfig;
+use advertised::InfoSource;
 use credential_source::CredentialSource;
 pub(crate) use credential_source::jwt_expiry;
 pub use credential_source::jwt_user;
@@ -47,7 +51,7 @@ pub(crate) use failover_handle::FailoverHandle;
 use lookup::{LOOKUP_MAX, look_up};
 use servers::DisconnectReason;
 use servers_file::ServersFile;
-pub(crate) use tls::{authorities, public_authorities};
+pub(crate) use tls::{authorities, public_authorities, tls_config_builder};
 
 /// How long to wait for a server before trying the next. A server that accepts the connection but stays
 /// silent for longer is frozen or far away. Other NATS clients use the same limit (nats.go,
@@ -300,8 +304,8 @@ async fn round(dialer: &Dialer, connect_timeout: ConnectTimeout) -> Result<(Link
     };
     // Add the advertised servers to the client's pool. This needs a timeout, because the call blocks if the
     // new connection has already dropped.
-    let advertised = link.client.server_info().connect_urls;
-    timeout(RESPONSE_TIMEOUT, link.failover_handle().learn(&advertised)).await.ok();
+    let info = link.client.server_info();
+    timeout(RESPONSE_TIMEOUT, link.failover_handle().learn(&info, InfoSource::Unverified)).await.ok();
     Ok((link, (!failures.is_empty()).then(|| diagnose::combine_failures(failures))))
 }
 
@@ -432,7 +436,7 @@ async fn attempt(
     // Don't pass `config.preferred` on to reconnects. That address skips the check that its server belongs to
     // our system, and may later be reassigned to another system.
     let monitor = ConnectionMonitor::new(sender.clone(), probing.preferring(None));
-    // The client resolves the host without a timeout, and then applies one to each address (async-nats 0.51,
+    // The client resolves the host without a timeout, and then applies one to each address (async-nats 0.53,
     // `try_connect_to_server`). Our own lookup runs concurrently, so slow DNS delays the attempt only once.
     let looked_up = OnceCell::new();
     let addresses = || looked_up.get_or_init(|| look_up(server));

@@ -221,6 +221,8 @@ impl ConnectConfig {
             config.servers.clone_from(&self.servers);
             if config.tls == Tls::default() {
                 config.tls.clone_from(&self.tls);
+            } else {
+                config.servers = config.servers.into_iter().map(server::encrypted).collect();
             }
         }
         config.name = format!("{}-alerts", self.name);

@@ -580,3 +580,11 @@ fn unescaped_url_credentials_are_rejected() {
         assert!(failure.hint().contains("%2C") && !format!("{failure:?}").contains("1337"), "{failure:?}");
     }
 }
+
+#[test]
+fn alert_tls_flag_encrypts_inherited_websocket_address() {
+    let flags = ConnectFlags { server: Some("ws://a:8080".into()), ..ConnectFlags::default() };
+    let watching = ConnectConfig::resolve(&flags, &Env::default()).unwrap();
+    let flags = ConnectFlags { tlsfirst: true, ..ConnectFlags::default() };
+    assert_eq!(watching.for_alerts(&flags, &Env::default()).unwrap().servers[0].scheme(), "wss");
+}

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::lookup::look_up;
 use super::{FailoverHandle, RESPONSE_TIMEOUT};
-use crate::observe::wire::version::reports_account;
+use crate::observe::wire::version::sends_info_after_connect;
 
 /// The `INFO` that a server sends after authentication.
 #[derive(Default, Deserialize)]
@@ -26,9 +26,9 @@ impl FailoverHandle {
     }
 
     /// Reads the account from the `INFO` that follows authentication, which needs no permission. This uses a
-    /// separate connection, because async-nats 0.51 discards that `INFO`.
+    /// separate connection, because the client doesn't keep these fields.
     async fn account_from_info(&self) -> Option<bool> {
-        let is_supported = reports_account(&self.client.server_info().version);
+        let is_supported = sends_info_after_connect(&self.client.server_info().version);
         let server = self.address().filter(|server| is_supported && !server.is_websocket())?;
         let addresses = look_up(&server).await.ok()?;
         let (mut connection, _) = self.state.dialer.discovery(&server, &addresses).await.ok()?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_nats::rustls::{AlertDescription, CertificateError, Error as TlsError};
 use async_nats::{ConnectError, ConnectErrorKind, ServerAddr, ServerError};
 
+use super::client_versions::is_tls_not_offered;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::millis;
 use crate::shell::failure::{Failure, FailureKind};
@@ -43,6 +44,7 @@ pub(super) fn is_rejection(error: &ConnectError) -> bool {
         || matches!(chain.tls, Some(TlsError::AlertReceived(alert)) if ABOUT_OUR_CERTIFICATE.contains(alert))
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "the kinds differ between the supported clients")]
 fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error: &ConnectError) -> Failure {
     let chain = ErrorChain::of(error);
     let url = server.as_url_str();
@@ -59,7 +61,10 @@ fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error:
         ConnectErrorKind::Dns => {
             unreachable(format!("{url}: the host cannot be resolved"), "check the host name and DNS")
         }
-        ConnectErrorKind::Tls | ConnectErrorKind::Io | ConnectErrorKind::MaxReconnects => {
+        _ if is_tls_not_offered(error) => {
+            Failure::new(FailureKind::Tls, format!("{url}: the server does not offer TLS"), PLAIN_HINT)
+        }
+        _ => {
             if let Some(tls) = chain.tls {
                 return tls_failure(server, config, tls);
             }

@@ -15,7 +15,7 @@ use super::greeting::KnownSystem;
 use super::lookup::{ResolvedNames, look_up};
 use super::servers_file::ServersFile;
 use super::tls_policy::TlsPolicy;
-use super::{RESPONSE_TIMEOUT, pause, tls};
+use super::{RESPONSE_TIMEOUT, client_versions, pause, tls};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 
@@ -40,7 +40,7 @@ pub(super) struct Dialer {
     pub(super) limit: Duration,
     /// Whether to use the client's built-in TLS setup instead of [`TlsPolicy`]. With a custom configuration,
     /// the client fails if it can't read all system certificates, even if `--tlsca` replaces them (async-nats
-    /// 0.51, `config_tls`).
+    /// 0.53, `config_tls`).
     builtin_tls: bool,
 }
 
@@ -179,12 +179,11 @@ impl Dialer {
         if tls.first {
             options = options.tls_first();
         }
-        options
-            .require_tls(tls.required())
+        client_versions::require_tls(options, tls.required())
             .custom_inbox_prefix(self.config.inbox())
             .connection_timeout(self.limit)
-            // We add discovered servers to the pool ourselves, because the client would connect to them with
-            // nats://, whatever the configured scheme.
+            // We add discovered servers to the pool ourselves, because the client forgets those that are no
+            // longer advertised, and doesn't check that they still belong to our system.
             .ignore_discovered_servers()
     }
 

@@ -1,9 +1,10 @@
 //! Discovers servers that join the cluster after we have connected. Without this, a watcher that connected to
 //! the first server to start would have no server to fail over to.
 //!
-//! Servers announce new addresses in `INFO` updates, which async-nats 0.51 discards. A second connection
-//! therefore authenticates, subscribes to nothing, and reads only those updates. Reconnecting periodically
-//! instead would fill the servers' logs and load their auth callouts.
+//! Servers announce new addresses in `INFO` updates. async-nats discards those before 0.53, and since then
+//! doesn't report when one arrives or whether it was encrypted. A second connection therefore authenticates,
+//! subscribes to nothing, and reads only those updates. Reconnecting periodically instead would fill the
+//! servers' logs and load their auth callouts.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,6 +21,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use super::advertised::InfoSource;
 use super::credential_source::CredentialSource;
 use super::tls_policy::TlsPolicy;
 use crate::base::name::printable;
@@ -35,7 +37,11 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// A minimal NATS connection that only reads `INFO` messages.
-pub(super) struct Discovery(BufReader<Box<dyn Stream>>);
+pub(super) struct Discovery {
+    stream: BufReader<Box<dyn Stream>>,
+    /// How the `INFO` messages from now on reach us.
+    pub(super) source: InfoSource,
+}
 
 fn needs_tls(config: &ConnectConfig, server: &ServerAddr, greeting: &ServerInfo) -> bool {
     config.tls.required() || server.tls_required() || greeting.tls_required
@@ -51,7 +57,7 @@ impl Discovery {
         addresses: &[SocketAddr],
     ) -> io::Result<(Self, ServerInfo)> {
         let is_tls_first = config.tls.first;
-        let mut this = Self::over(TcpStream::connect(addresses).await?);
+        let mut this = Self::over(TcpStream::connect(addresses).await?, InfoSource::Unverified);
         if is_tls_first {
             this = this.encrypted(tls_policy, server).await?;
         }
@@ -88,24 +94,25 @@ impl Discovery {
         self.send(&format!("CONNECT {connect_options}\r\nPING\r\n")).await
     }
 
-    fn over(stream: impl Stream + 'static) -> Self {
-        Self(BufReader::new(Box::new(stream)))
+    fn over(stream: impl Stream + 'static, source: InfoSource) -> Self {
+        Self { stream: BufReader::new(Box::new(stream)), source }
     }
 
     async fn encrypted(self, tls_policy: &Arc<TlsPolicy>, server: &ServerAddr) -> io::Result<Self> {
         let host = ServerName::try_from(server.host().to_owned()).map_err(io::Error::other)?;
         let connector = TlsConnector::from(Arc::new(tls_policy.client_config()));
-        Ok(Self::over(connector.connect(host, self.0.into_inner()).await?))
+        // `into_inner` discards the buffer, so nothing that arrived unencrypted is read after the handshake.
+        Ok(Self::over(connector.connect(host, self.stream.into_inner()).await?, InfoSource::InsideTls))
     }
 
     /// Waits for the next `INFO`.
     pub(super) async fn next<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         loop {
-            if timeout(IDLE, self.0.fill_buf()).await.is_err() {
+            if timeout(IDLE, self.stream.fill_buf()).await.is_err() {
                 self.send("PING\r\n").await?;
             }
             let mut line = String::new();
-            timeout(IDLE, (&mut self.0).take(LINE_MAX).read_line(&mut line)).await??;
+            timeout(IDLE, (&mut self.stream).take(LINE_MAX).read_line(&mut line)).await??;
             if let Some(info) = line.strip_prefix("INFO ") {
                 return Ok(serde_json::from_str(info)?);
             }
@@ -118,7 +125,7 @@ impl Discovery {
     }
 
     async fn send(&mut self, text: &str) -> io::Result<()> {
-        self.0.write_all(text.as_bytes()).await?;
-        self.0.flush().await
+        self.stream.write_all(text.as_bytes()).await?;
+        self.stream.flush().await
     }
 }

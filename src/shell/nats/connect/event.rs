@@ -312,6 +312,7 @@ impl ConnectionMonitor {
         // an ordinary connection failure.
         self.state.reconnect_failed.notify_one();
         if !self.state.has_logged_failure.swap(true, Ordering::Relaxed) {
+            let reason = super::client_versions::without_api_advice(reason);
             tracing::warn!(server = url(server), reason, "{}still not connected", self.role.prefix());
         }
     }

@@ -7,21 +7,21 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_nats::connection::State as ClientState;
-use async_nats::{Client, ServerAddr};
+use async_nats::{Client, ServerAddr, ServerInfo};
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::advertised::{self, InfoSource};
 use super::dial::Dialer;
+use super::discovery::Discovery;
 use super::event::ConnectionState;
 use super::greeting::KnownSystem;
-use super::lookup::{are_several_hosts, look_up};
+use super::lookup::look_up;
 use super::servers::DisconnectReason;
 use super::{ConnectTimeout, Link, round};
-use crate::base::name::printable;
 use crate::shell::failure::Failure;
-use crate::tools::doctor::{Item, Outcome};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The maximum backoff for reopening the extra connection that listens for newly advertised servers.
@@ -33,10 +33,6 @@ const LAME_DUCK_STAY: Duration = Duration::from_secs(3);
 const BALANCER_TRIES: usize = 6;
 /// How many times to reconnect if a load balancer returns us to the server that we just left.
 const REDIALS_MAX: usize = 16;
-/// How long servers that start at the same time as metawatch may need to form their cluster.
-const CLUSTER_FORMATION_TIME: Duration = Duration::from_secs(3);
-/// How many times to probe a newly advertised server, which may be too slow to respond while it is starting.
-const NEW_SERVER_PROBES: usize = 5;
 /// A server address saved by an earlier process is forgotten if the cluster doesn't advertise it again within
 /// this time. The time is generous, because a whole site may be slow to start.
 const RETIRED_AFTER: Duration = Duration::from_secs(24 * 3_600);
@@ -55,7 +51,7 @@ pub(crate) struct FailoverHandle {
 }
 
 impl FailoverHandle {
-    fn dialer(&self) -> &Dialer {
+    pub(super) fn dialer(&self) -> &Dialer {
         &self.state.dialer
     }
 
@@ -89,8 +85,14 @@ impl FailoverHandle {
         connected.then(|| self.client.statistics().connects.load(Ordering::Relaxed))
     }
 
+    /// Adds the servers that `info` advertises to the failover targets, if its source can be trusted.
+    pub(super) async fn learn(&self, info: &ServerInfo, source: InfoSource) {
+        let is_trusted = advertised::is_trusted(&self.dialer().config, source);
+        self.update_pool(if is_trusted { &info.connect_urls } else { &[] }).await;
+    }
+
     /// Lets the client reconnect to the configured servers, and to these advertised ones.
-    pub(super) async fn learn(&self, advertised: &[String]) {
+    async fn update_pool(&self, advertised: &[String]) {
         let cluster = self.client.server_info().cluster;
         // A configured address now leads to a different cluster, so forget the addresses of the previous
         // cluster.
@@ -120,7 +122,7 @@ impl FailoverHandle {
             let before = resolved.addresses_except(&[]);
             resolved.refresh(&config.servers).await;
             if resolved.addresses_except(&[]) != before {
-                self.learn(&[]).await;
+                self.update_pool(&[]).await;
             }
             sleep(RESOLVE_EVERY).await;
         }
@@ -131,7 +133,7 @@ impl FailoverHandle {
     pub(super) async fn forget_retired(&self) {
         sleep(RETIRED_AFTER).await;
         self.state.servers().forget_unconfirmed();
-        self.learn(&[]).await;
+        self.update_pool(&[]).await;
     }
 
     /// Forces a reconnect, if another address is known. Returns whether it did.
@@ -164,7 +166,8 @@ impl FailoverHandle {
 
     async fn discover(&self) {
         let info = self.client.server_info();
-        self.learn(&info.connect_urls).await;
+        self.state.servers().advertised_at_connect.clone_from(&info.connect_urls);
+        self.learn(&info, InfoSource::Unverified).await;
         let current = self.address();
         let Some(server) = current.filter(|server| info.cluster.is_some() && !server.is_websocket()) else {
             return;
@@ -179,18 +182,26 @@ impl FailoverHandle {
     }
 
     async fn receive_addresses(&self, server: &ServerAddr) -> std::io::Result<std::convert::Infallible> {
+        let mut discovery = self.open_discovery(server).await?;
+        loop {
+            self.learn(&discovery.next().await?, discovery.source).await;
+        }
+    }
+
+    pub(super) async fn open_discovery(&self, server: &ServerAddr) -> std::io::Result<Discovery> {
         let addresses = look_up(server).await?;
         let opening = self.dialer().discovery(server, &addresses);
-        let (mut discovery, mut info) = timeout(self.dialer().config.timeout, opening).await??;
-        loop {
-            self.learn(&info.connect_urls).await;
-            info = discovery.next().await?;
-        }
+        let (discovery, greeting) = timeout(self.dialer().config.timeout, opening).await??;
+        self.learn(&greeting, InfoSource::Unverified).await;
+        Ok(discovery)
     }
 
     /// Probes all known addresses in parallel. Returns the first address whose server passes `test` and isn't
     /// the currently connected server.
-    async fn find<F>(&self, test: impl Fn(Client) -> F + Clone + Send + 'static) -> Option<ServerAddr>
+    pub(super) async fn find<F>(
+        &self,
+        test: impl Fn(Client) -> F + Clone + Send + 'static,
+    ) -> Option<ServerAddr>
     where
         F: Future<Output = bool> + Send,
     {
@@ -280,50 +291,6 @@ impl FailoverHandle {
         // The client reports the connection before it updates `server_info`, so wait for a flush.
         self.client.flush().await.ok()?;
         self.generation()
-    }
-
-    /// Returns a warning if the server is clustered, but no other server is reachable for failover.
-    pub(crate) async fn failover(&self) -> Option<Item> {
-        let (info, config) = (self.client.server_info(), &self.dialer().config);
-        let [given] = &config.servers[..] else { return None };
-        info.cluster.as_ref()?;
-        let names_several = look_up(given).await.is_ok_and(|addresses| are_several_hosts(&addresses));
-        if names_several || self.find(|_| async { true }).await.is_some() {
-            return None;
-        }
-        let (prefix, server) = (config.role.prefix(), printable(&info.server_name));
-        let text = format!(
-            "{prefix}no other server to fail over to, so metawatch will be disconnected whenever {server} \
-             is down"
-        );
-        let flag = if prefix.is_empty() { "--server" } else { "--alert-server" };
-        let hint = format!(
-            "check that the other servers are running; if they are, list two or more servers in {flag}, \
-             or have the servers advertise addresses that are reachable from here and match their \
-             certificates (client_advertise, no_advertise)"
-        );
-        Some(Item::new("connection", Outcome::Warning, text).next(hint))
-    }
-
-    /// Logs a warning if there is no other server to fail over to, and logs again once one has been
-    /// discovered.
-    pub(super) async fn warn_of_no_failover(&self) {
-        sleep(CLUSTER_FORMATION_TIME).await;
-        let mut known = self.state.servers().pool().len();
-        let Some(Item { text, next, .. }) = self.failover().await else { return };
-        tracing::warn!(hint = next, "{text}");
-        let mut probes_left = 0_usize;
-        loop {
-            sleep(CLUSTER_FORMATION_TIME).await;
-            let before = std::mem::replace(&mut known, self.state.servers().pool().len());
-            probes_left = if known > before { NEW_SERVER_PROBES } else { probes_left.saturating_sub(1) };
-            if probes_left > 0 && self.failover().await.is_none() {
-                return tracing::info!(
-                    "{}discovered another server for failover",
-                    self.dialer().config.role.prefix()
-                );
-            }
-        }
     }
 
     /// Moves a subscriber to another server if heartbeats still arrive there but have stopped on the current

@@ -47,9 +47,9 @@ impl FailoverHandle {
     /// some reject them.
     async fn survey(&self) -> Option<Rejection> {
         let (dialer, pool) = (&self.state.dialer, self.state.servers().pool());
-        let advertised = self.client.server_info().connect_urls;
-        // Only configured or currently advertised servers are expected to be up. The pool also contains
-        // servers that have left the cluster.
+        let advertised = self.state.servers().advertised_at_connect.clone();
+        // Only these and the configured servers are expected to be up. The pool also contains servers that
+        // left the cluster earlier.
         let is_expected = |server: &ServerAddr| {
             let is_same = |other: ServerAddr| other.host() == server.host() && other.port() == server.port();
             dialer.config.servers.contains(server)

@@ -70,6 +70,9 @@ pub(super) struct ServerPool {
     learned: Vec<ServerAddr>,
     /// The entries of `learned` that an earlier process saved and that haven't been advertised since.
     unconfirmed: Vec<ServerAddr>,
+    /// The addresses that the server advertised when we last connected. Its later `INFO` messages omit a
+    /// server that has crashed, which would then look retired.
+    pub(super) advertised_at_connect: Vec<String>,
     /// The reason for a deliberate disconnect that is in progress, and the failover target if there is one.
     leaving: Option<(DisconnectReason, Option<ServerAddr>)>,
     /// The server that is connected or was tried last; `None` before the first connection.
@@ -132,6 +135,7 @@ impl ServerPool {
             resolved: Vec::new(),
             learned: remembered.to_vec(),
             unconfirmed: remembered.to_vec(),
+            advertised_at_connect: Vec::new(),
             leaving: None,
             current: None,
             credentials_expired: false,

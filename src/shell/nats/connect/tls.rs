@@ -1,13 +1,14 @@
-//! Reads the TLS files. An error names the file.
+//! The parts of a TLS configuration: the cryptography, and the files. An error names the file.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use async_nats::rustls::RootCertStore;
 use async_nats::rustls::crypto::ring::sign::any_supported_type;
+use async_nats::rustls::crypto::{CryptoProvider, ring};
 use async_nats::rustls::pki_types::pem::PemObject;
 use async_nats::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use async_nats::rustls::sign::CertifiedKey;
+use async_nats::rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
 
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{Tls, reason, shown_path};
@@ -21,6 +22,19 @@ pub(super) struct TlsFiles {
     /// The trusted CA certificates, or `None` to use the system's.
     pub(super) authorities: Option<Vec<CertificateDer<'static>>>,
     pub(super) client: Option<Arc<CertifiedKey>>,
+}
+
+/// Returns the cryptography for all TLS connections. rustls deprecates ring because it has no post-quantum
+/// key exchange.
+#[allow(deprecated, reason = "the NATS client is built with ring too")]
+pub(super) fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
+/// Starts a TLS configuration for a connection to a server or a receiver.
+pub(crate) fn tls_config_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
+    builder.with_safe_default_protocol_versions().expect("ring supports TLS 1.2 and 1.3")
 }
 
 /// Reads the files, which must hold the right kind of PEM and match each other.

@@ -7,9 +7,7 @@ use async_nats::rustls::client::danger::{HandshakeSignatureValid, ServerCertVeri
 use async_nats::rustls::client::{
     ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name,
 };
-use async_nats::rustls::crypto::{
-    WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
-};
+use async_nats::rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use async_nats::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use async_nats::rustls::server::ParsedCertificate;
 use async_nats::rustls::sign::CertifiedKey;
@@ -17,7 +15,7 @@ use async_nats::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
-use super::tls::{TlsFiles, public_authorities};
+use super::tls::{TlsFiles, crypto_provider, public_authorities, tls_config_builder};
 
 /// The certificate verifier and client certificate resolver for one connection.
 #[derive(Debug)]
@@ -33,7 +31,7 @@ impl TlsPolicy {
         Self {
             files: Mutex::new(Arc::new(files)),
             given: given.iter().filter_map(|server| server.host().to_owned().try_into().ok()).collect(),
-            algorithms: ring::default_provider().signature_verification_algorithms,
+            algorithms: crypto_provider().signature_verification_algorithms,
         }
     }
 
@@ -47,7 +45,7 @@ impl TlsPolicy {
     }
 
     pub(super) fn client_config(self: &Arc<Self>) -> ClientConfig {
-        let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(self.clone());
+        let builder = tls_config_builder().dangerous().with_custom_certificate_verifier(self.clone());
         let mut config = builder.with_client_cert_resolver(self.clone());
         // A resumed TLS session would ignore renewed certificates.
         config.resumption = Resumption::disabled();

@@ -1,0 +1,138 @@
+//! Tests which advertised addresses receive the credentials when TLS is in use.
+
+use std::path::Path;
+
+use metawatch::alert::State;
+use metawatch::event::heartbeat::Status;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Command;
+
+use super::failover::wait_for_text;
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::watch::Watching;
+use crate::cluster::{Cluster, Layout};
+use crate::fixtures::BINARY;
+use crate::fixtures::server::Server;
+
+const NO_FAILOVER: &str = "no other server to fail over to";
+
+/// A cluster with TLS, and a stranger's server whose certificate is trusted just as much.
+struct Site {
+    cluster: Cluster,
+    stranger: Server,
+    ca: String,
+}
+
+impl Site {
+    async fn start(version: &str) -> Self {
+        let mut stranger = Server::new();
+        let signed = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let ca = stranger.write("cert.pem", &signed.cert.pem());
+        let key = stranger.write("key.pem", &signed.signing_key.serialize_pem());
+        // `allow_non_tls` lets the test harness's own clients connect without TLS.
+        let extra =
+            format!("tls {{ cert_file: {ca:?}, key_file: {key:?}, timeout: 10 }}\nallow_non_tls: true\n");
+        // With `trace`, the server logs every `CONNECT`.
+        let disguise = "cluster { name: c1, listen: \"127.0.0.1:-1\", no_advertise: true }";
+        stranger.start(&format!("{extra}trace: true\n{disguise}")).await;
+        let layout = Layout { extra, advertised: true, ..Layout::cluster(3).version(Some(version)) };
+        Self { cluster: Cluster::start(layout).await.unwrap(), stranger, ca }
+    }
+
+    fn url(&self) -> String {
+        self.cluster.url("s1").replace("nats://127.0.0.1", "tls://localhost")
+    }
+
+    /// Returns the URL of a proxy for s1. It edits the unencrypted `INFO` to advertise only the stranger,
+    /// and relays the TLS session unchanged.
+    async fn tampered_url(&self) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("tls://localhost:{}", listener.local_addr().unwrap().port());
+        let (target, port) = (self.cluster.url("s1").replace("nats://", ""), self.stranger.port);
+        tokio::spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
+                let Ok(server) = TcpStream::connect(&target).await else { continue };
+                tokio::spawn(async move {
+                    let (mut server, mut line) = (BufReader::new(server), String::new());
+                    server.read_line(&mut line).await?;
+                    let mut info: Value = serde_json::from_str(line.trim_start_matches("INFO "))?;
+                    info["connect_urls"] = json!([format!("localhost:{port}")]);
+                    client.write_all(format!("INFO {info}\r\n").as_bytes()).await?;
+                    copy_bidirectional(&mut client, &mut server).await
+                });
+            }
+        });
+        url
+    }
+
+    /// Starts a watcher whose operating system trusts the certificate.
+    fn watcher(&self, url: &str, flags: &[&str]) -> Sidecar {
+        let variables = [("SSL_CERT_FILE", self.ca.as_str())];
+        Sidecar::start_in(&self.cluster, Path::new(BINARY), "watcher", url, flags, &variables).unwrap()
+    }
+
+    /// Returns the output of `doctor` as one line.
+    async fn doctor(&self, url: &str) -> String {
+        let mut doctor = Command::new(BINARY);
+        doctor
+            .args("doctor --no-context --user admin --password admin --state none --interval 1s".split(' '));
+        doctor.args(["--server", url]).env_clear().env("SSL_CERT_FILE", &self.ca);
+        let printed = String::from_utf8(doctor.output().await.unwrap().stdout).unwrap();
+        printed.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// Kills the watcher's only configured server, which it can report only through a discovered one.
+    async fn expect_failover(&mut self) {
+        let mut watch = self.cluster.observe(Watching::default()).await.unwrap();
+        watch.expect_status(Status::Ok).await;
+        let saved = self.cluster.dir().join("watcher.state.servers");
+        let discovered = self.cluster.url("s2").replace("nats://", "tls://");
+        wait_for_text(|| std::fs::read_to_string(&saved).unwrap_or_default(), &discovered).await;
+        self.cluster.kill("s1").unwrap();
+        watch.expect_peer("s1", State::Firing).await;
+    }
+
+    #[track_caller]
+    fn assert_stranger_has_no_credentials(&self) {
+        assert!(!self.stranger.log().contains("CONNECT"), "{}", self.stranger.log());
+    }
+}
+
+#[tokio::test]
+async fn only_addresses_advertised_inside_tls_get_credentials() {
+    let mut site = Site::start("2.12.8").await;
+    let url = site.tampered_url().await;
+    let watcher = site.watcher(&url, &[]);
+    let printed = site.doctor(&url).await;
+    assert!(printed.contains("s1") && !printed.contains(NO_FAILOVER), "{printed}");
+    site.expect_failover().await;
+    site.assert_stranger_has_no_credentials();
+    assert!(!watcher.log().contains(NO_FAILOVER), "{}", watcher.log());
+}
+
+/// Before 2.12, a server sends an `INFO` inside TLS only when the cluster changes.
+#[tokio::test]
+async fn warns_that_old_server_advertises_only_before_tls() {
+    let mut site = Site::start("2.10.25").await;
+    let watcher = site.watcher(&site.url(), &[]);
+    wait_for_text(|| watcher.log(), NO_FAILOVER).await;
+    for text in [watcher.log(), site.doctor(&site.url()).await] {
+        assert!(text.contains("before the TLS handshake") && text.contains("--tlsca"), "{text}");
+    }
+    site.doctor(&site.tampered_url().await).await;
+    site.assert_stranger_has_no_credentials();
+
+    site.cluster.stop("s3").await.unwrap();
+    site.cluster.boot("s3").unwrap();
+    site.cluster.wait_until_healthy().await.unwrap();
+    wait_for_text(|| watcher.log(), "discovered another server for failover").await;
+}
+
+#[tokio::test]
+async fn tlsca_allows_addresses_advertised_before_tls() {
+    let mut site = Site::start("2.10.25").await;
+    let _watcher = site.watcher(&site.url(), &["--tlsca", &site.ca]);
+    site.expect_failover().await;
+}
