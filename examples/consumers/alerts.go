@@ -34,13 +34,18 @@ type alert struct {
 func (a alert) about() string    { return a.Check + "/" + a.Group + "/" + cmp.Or(a.Peer, "_") }
 func (a alert) isCritical() bool { return a.Severity == "critical" }
 
+type group struct {
+	Name      string
+	Answering *int
+}
+
 type heartbeat struct {
 	System, Status, Summary string
 
 	Calm          bool
 	Incidents     int
 	Active        []alert
-	Groups        []struct{ Answering *int }
+	Groups        []group
 	Epoch         struct{ Heard int }
 	SystemAliases []string             `json:"system_aliases"`
 	IntervalMs    float64              `json:"interval_ms"`
@@ -57,6 +62,18 @@ func (h heartbeat) seesNoMember() bool {
 		}
 	}
 	return true
+}
+
+// A lost site (META_101) can stay down for days, so its alert covers only its own group.
+func (h heartbeat) reportsOutage() bool {
+	everyGroupPages := true
+	for _, g := range h.Groups {
+		pages := func(a alert) bool { return a.isCritical() && a.Group == g.Name }
+		everyGroupPages = everyGroupPages && slices.ContainsFunc(h.Active, pages)
+	}
+	return slices.ContainsFunc(h.Active, func(a alert) bool {
+		return a.isCritical() && (a.Check != "META_101" || everyGroupPages)
+	})
 }
 
 type openPage struct {
@@ -86,8 +103,7 @@ func (s *system) onHeartbeat(name string, beat heartbeat) {
 	s.interval = min(3600, beat.IntervalMs/1000)
 	s.heartbeatDue = s.now + max(20, 4*min(before, s.interval))
 	s.hadMetaGroup = s.hadMetaGroup || len(beat.Groups) > 0
-	hasCritical := slices.ContainsFunc(beat.Active, alert.isCritical)
-	if beat.seesNoMember() && !hasCritical && (s.hadMetaGroup || beat.Epoch.Heard == 0) {
+	if beat.seesNoMember() && !beat.reportsOutage() && (s.hadMetaGroup || beat.Epoch.Heard == 0) {
 		s.sightDue = min(s.sightDue, s.now+60)
 		return
 	}

@@ -14,7 +14,7 @@ import { connect, credsAuthenticator } from "@nats-io/transport-node";
  * @typedef {{check: string, group: string, peer?: string, state: string, severity: string, summary?: string,
  *   quorum_incident?: string}} Alert
  * @typedef {{system?: string, system_aliases?: string[], status: string, summary: string, calm?: boolean,
- *   interval_ms: number, incidents: number, active: Alert[], groups: {answering?: number}[],
+ *   interval_ms: number, incidents: number, active: Alert[], groups: {name: string, answering?: number}[],
  *   epoch: {heard: number}, left_out?: {groups?: number}}} Heartbeat
  */
 
@@ -29,6 +29,13 @@ const about = (alert) => `${alert.check}/${alert.group}/${alert.peer ?? "_"}`;
 /** @param {Heartbeat} beat */
 const seesNoMember = (beat) =>
   beat.left_out?.groups ? !beat.epoch.heard : beat.groups.every((group) => group.answering === 0);
+
+/** A lost site (META_101) can stay down for days, so its alert covers only its own group. @param {Heartbeat} beat */
+function reportsOutage(beat) {
+  const critical = beat.active.filter((alert) => alert.severity === "critical");
+  const everyGroupPages = beat.groups.every((group) => critical.some((alert) => alert.group === group.name));
+  return critical.some((alert) => alert.check !== "META_101" || everyGroupPages);
+}
 
 /** Tracks the open alerts of one NATS system. */
 class System {
@@ -49,7 +56,7 @@ class System {
     this.interval = Math.min(3600, beat.interval_ms / 1000 || 0);
     this.heartbeatDue = this.now + Math.max(20, 4 * Math.min(before, this.interval));
     this.hadMetaGroup ||= beat.groups.length > 0;
-    const isBlind = seesNoMember(beat) && !critical.length && (this.hadMetaGroup || !beat.epoch.heard);
+    const isBlind = seesNoMember(beat) && !reportsOutage(beat) && (this.hadMetaGroup || !beat.epoch.heard);
     this.sightDue = isBlind ? Math.min(this.sightDue, this.now + 60) : Infinity;
     if (isBlind) return;
 

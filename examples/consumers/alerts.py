@@ -41,6 +41,13 @@ def sees_no_member(beat: Json) -> bool:
     return all(group.get("answering") == 0 for group in beat["groups"])
 
 
+def reports_outage(beat: Json) -> bool:
+    # A lost site (META_101) can stay down for days, so its alert covers only its own group.
+    critical = [it for it in beat["active"] if it["severity"] == "critical"]
+    every_group_pages = all(any(it["group"] == group["name"] for it in critical) for group in beat["groups"])
+    return any(it["check"] != "META_101" or every_group_pages for it in critical)
+
+
 class System:
     """Tracks the open alerts of one NATS system."""
 
@@ -58,7 +65,7 @@ class System:
         before, self.interval = self.interval, min(3600, beat["interval_ms"] / 1000)
         self.heartbeat_due = self.now + max(20, 4 * min(before, self.interval))
         self.had_meta_group |= bool(beat["groups"])
-        if sees_no_member(beat) and not critical and (self.had_meta_group or not beat["epoch"]["heard"]):
+        if sees_no_member(beat) and not reports_outage(beat) and (self.had_meta_group or not beat["epoch"]["heard"]):
             self.sight_due = min(self.sight_due, self.now + 60)
             return
         self.sight_due = math.inf

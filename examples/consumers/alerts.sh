@@ -15,6 +15,12 @@ def end_page($key): .out += ["all well \($key)"];
 def about: "\(.check)/\(.group)/\(.peer // "_")";
 def sees_no_member: if .left_out.groups then .epoch.heard == 0 else all(.groups[]; .answering == 0) end;
 
+# A lost site (META_101) can stay down for days, so its alert covers only its own group.
+def reports_outage:
+  (.active | map(select(.severity == "critical"))) as $critical
+  | ([.groups[].name] - [$critical[].group] == []) as $every_group_pages
+  | any($critical[]; .check != "META_101" or $every_group_pages);
+
 # The state of one NATS system. pages holds the key of each open alert, and when it was last listed.
 def new_system: {now: 0, pages: {}, heartbeat_due: 20, sight_due: infinite, interval: 3600, out: []};
 
@@ -55,7 +61,7 @@ def on_heartbeat($beat):
   | .interval = ([3600, $beat.interval_ms / 1000] | min)
   | .heartbeat_due = .now + ([20, 4 * ([$before, .interval] | min)] | max)
   | .had_meta_group = (.had_meta_group or $beat.groups != [])
-  | if ($beat | sees_no_member) and $critical == [] and (.had_meta_group or $beat.epoch.heard == 0)
+  | if ($beat | sees_no_member and (reports_outage | not)) and (.had_meta_group or $beat.epoch.heard == 0)
     then .sight_due = ([.sight_due, .now + 60] | min)
     else .sight_due = infinite | open_pages($beat; $paging) | end_pages($beat; $paging) end;
 

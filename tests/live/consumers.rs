@@ -358,6 +358,38 @@ async fn repeat(sender: &Client, seconds: u64, beats: &[&Value]) {
     }
 }
 
+/// The alert about a lost site covers only that site, and not a watcher that can no longer poll the hub.
+#[tokio::test]
+async fn pagers_page_for_blind_watcher_while_a_site_is_down() {
+    let mut site = Site::prepare("pager").await;
+    let [leader, ..] = site.boot().await;
+    let (watcher, healthy) = site.watcher(leader, "admin", "ok").await;
+    let (mut pagers, sender) = (site.pagers("a lost site", &[leader]), site.client(leader, "admin").await);
+    site.wait_for(pagers.count(), leader).await;
+    drop(watcher);
+    let group = |name, answering| with(&healthy["groups"][0], json!({"name": name, "answering": answering}));
+    let alert = json!({"check": "META_101", "group": "edge", "name": "_", "state": "firing",
+        "severity": "critical", "incident": "i", "seq": 1, "since": "2026-11-23T09:40:15.417Z"});
+    let alerting =
+        with(&healthy, json!({"status": "alerting", "calm": false, "incidents": 1, "active": [alert]}));
+    for (step, groups, change) in [
+        ("the only group is lost", json!([group("edge", 0)]), "+META_101/edge"),
+        (
+            "a blind watcher",
+            json!([group("edge", 0), group("hub", 0)]),
+            "+quiet metawatch sees no meta group",
+        ),
+        ("a watcher that sees the hub", json!([group("edge", 0), group("hub", 3)]), "-quiet"),
+    ] {
+        pagers.step(step);
+        let (beats, changes) = ([&with(&alerting, json!({"groups": groups}))], [change]);
+        tokio::select! {
+            () = pagers.expect(&changes) => {}
+            () = repeat(&sender, u64::MAX, &beats) => unreachable!("`expect` times out first"),
+        }
+    }
+}
+
 /// Invalid heartbeats, truncated alert lists and heartbeats from another system must not resolve a page.
 #[tokio::test]
 async fn pagers_resolve_only_on_confirmed_recovery() {
