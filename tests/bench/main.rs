@@ -61,7 +61,7 @@ commands:
   stops    50 stops behind `ok-to-stop --keep-messages` on each of 2.10, 2.12, 2.14 and 2.15, after random crashes, moves,
            scaling, removals and damaged stores: what an application loses, how long it waits, and whether `impact` is
            right; takes --seed, --fault, and a directory for the evidence in --record; about 20 minutes
-  stops --busy  three servers with 42 busy streams and changing limits on each of 2.10, 2.12 and 2.15: how often it says OK in
+  stops --busy  three servers with 43 busy streams and changing limits on each of 2.10, 2.12 and 2.15: how often it says OK in
            15 minutes, false alerts, and what --rounds rolls by lame duck mode and SIGKILL lose; about 25 minutes
   inventory what it costs with 10,000 streams and consumers, and with 100,000 simulated ones; about 4 minutes
   churn    rolling restarts, crashes, elections and new streams for a while, or one hardship under which nobody is

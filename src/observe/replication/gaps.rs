@@ -288,8 +288,14 @@ impl<'a> Pair<'a> {
     /// Whether per-message TTLs are about to remove the other replica's first messages. Its first sequence
     /// must be advancing, because a replica can keep expired messages after a crash.
     fn front_is_expiring(&self) -> bool {
-        let (settings, [(_, then), (_, now)]) = (self.before.settings, self.listed);
-        settings.has_ttls && !(self.apart > TTL_STEP && then.front() == now.front())
+        let [(_, then), (_, now)] = self.listed;
+        self.ttls_explain_front() && !(self.apart > TTL_STEP && then.front() == now.front())
+    }
+
+    /// Whether per-message TTLs excuse any difference in the oldest messages. They don't in an interest or
+    /// work queue stream, where every gap reaches the front as the consumers advance.
+    fn ttls_explain_front(&self) -> bool {
+        self.before.settings.has_ttls && self.before.settings.retention == Retention::Limits
     }
 
     /// Returns how many of its oldest sequences the other replica is about to remove. A difference of that
@@ -319,7 +325,7 @@ impl<'a> Pair<'a> {
         // stream, and would be hidden just when a consumer needs the missing messages.
         let may_have_raised_limit =
             settings.retention == Retention::Limits && settings.has_limit && other.front() > 1;
-        settings.has_ttls || is_expiring || may_have_raised_limit
+        self.ttls_explain_front() || is_expiring || may_have_raised_limit
     }
 
     /// Returns how many messages with a per-message TTL one server may have removed before the other.

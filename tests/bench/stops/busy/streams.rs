@@ -1,4 +1,4 @@
-//! The streams for `bench stops --busy`: 42 in three accounts, which receive about 220 messages a second.
+//! The streams for `bench stops --busy`: 43 in three accounts, which receive about 230 messages a second.
 
 use serde_json::{Value, json};
 
@@ -169,6 +169,9 @@ pub(super) fn of(account: &str) -> Vec<Spec> {
         _ => vec![
             Spec::new("STATE", Rollups, 3, json!({"allow_rollup_hdrs": true})),
             Spec::new("SOURCED", Copied, 0, json!({"sources": [remote, {"name": "KV_SESSIONS"}]})),
+            Spec::new("OFFERS", Ttls, 8, json!({"retention": "workqueue", "allow_msg_ttl": true}))
+                .read_by("new", Reliable, Some("new.*"))
+                .read_by("paused", Absent, Some("key.*")),
             Spec::new("EMPTY", Traffic::None, 0, json!({})),
         ],
     });

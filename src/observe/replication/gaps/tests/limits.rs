@@ -1,6 +1,6 @@
 //! Streams whose limits or deletes make healthy replicas differ.
 
-use super::{Difference, Edit, bucket, compare, interest, store, work_queue};
+use super::{Difference, Edit, bucket, compare, interest, store, ttls, work_queue};
 
 const LIMITS: [&str; 3] = ["/config/max_age", "/config/max_bytes", "/config/max_msgs"];
 
@@ -35,6 +35,23 @@ fn detects_queue_replica_missing_oldest_messages() {
             for (rate, inside) in [(0, 0), (10, 0), (0, 1), (10, 1)] {
                 assert_eq!(growing(queue, limit, rate, 4, inside).0, [3], "{limit:?}");
             }
+        }
+    }
+}
+
+#[test]
+fn ttls_excuse_missing_oldest_messages_only_with_limits_retention() {
+    let retentions: [(Edit, &[u8]); 3] = [(|_| {}, &[]), (interest, &[3]), (work_queue, &[3])];
+    for (retention, with_gaps) in retentions {
+        for consumed in [0, 10] {
+            let found = compare(retention, |cluster, list| {
+                ttls(cluster);
+                let first = 101 + consumed * list as u64;
+                super::waits_for(cluster, 3_001 - first);
+                let complete = [first, 3_000, 3_001 - first];
+                store(cluster, [complete, complete, [2_001, 3_000, 1_000]]);
+            });
+            assert_eq!(found.with_gaps, with_gaps, "{consumed}");
         }
     }
 }
