@@ -187,6 +187,10 @@ fn online(group: &GroupView, findings: &[Finding], alerts: &AlertTable) -> BTree
     let serves = |peer: &&PeerView| match peer.answer {
         Answer::Member | Answer::Unreadable => !confirmed.contains(&peer.id) || peer.contradicts_its_flag(),
         Answer::Disabled | Answer::Standalone => false,
+        // If we cannot reach the leader, only the routes show that a silent peer is still running.
+        Answer::None if group.followed && !peer.symptoms.still_receive.is_empty() => {
+            peer.has_other_sign_of_life() || !confirmed.contains(&peer.id)
+        }
         Answer::None => peer.has_other_sign_of_life() || !suspects.contains(&peer.id),
     };
     group.peers.iter().filter(serves).map(|peer| peer.id).collect()
@@ -395,5 +399,36 @@ impl fmt::Display for AffectedAsset {
         let account = self.account_name.as_ref().unwrap_or(&self.account);
         write!(f, "{}/{}", printable(account), printable(&self.stream))?;
         self.consumer.iter().try_for_each(|consumer| write!(f, "/{}", printable(consumer)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::simulation::player::{BEGIN_NS, Script, play};
+
+    /// Two servers of a leaf site, including its leader, are connected to the hub through a frozen server.
+    #[test]
+    fn silent_peer_behind_unreachable_leader_is_online_while_its_routes_carry_traffic() {
+        for (s2_is_heard_by, expected) in [("s3", 3), ("nobody", 2)] {
+            let (mut script, mut watcher) =
+                (Script::default(), crate::support::pipeline(Duration::from_secs(1)));
+            assert!(script.header("group s1 s2 s3 leader s1 version 2.15"));
+            for second in 1..20 {
+                if second == 5 {
+                    let s2 = format!("s2 heard by {s2_is_heard_by}");
+                    for clause in ["s1 silent", "s2 silent", "s1 heard by s3", &s2] {
+                        script.apply(clause).unwrap();
+                    }
+                }
+                script.world.epoch = second;
+                let now = Stamp::new(0, BEGIN_NS).plus(Duration::from_secs(second));
+                let step = play(&script, &mut watcher, second, now).0;
+                let online = online(&step.view.groups[0], &step.findings, watcher.alert_table());
+                assert!(second < 12 || online.len() == expected, "{online:?} after {second} s");
+            }
+        }
     }
 }
