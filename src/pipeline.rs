@@ -85,6 +85,8 @@ pub struct Pipeline {
     learned: bool,
     /// Whether another watcher is active. A standby tracks the servers but doesn't change any alert.
     standby: bool,
+    /// Whether this watcher has become active since the last poll.
+    has_taken_over: bool,
     /// Whether resolutions are held back, because another watcher may already have published them.
     pub(crate) holds_recoveries: bool,
     rejected_entries: u64,
@@ -99,7 +101,13 @@ impl Pipeline {
     pub(crate) fn run_epoch(&mut self, gathered: &EpochData) -> EpochResult {
         let Settings { rules, .. } = &self.settings;
         let now = gathered.closed;
+        if std::mem::take(&mut self.has_taken_over) {
+            // A standby forgets a removed peer without resolving its alert, so track such peers again.
+            self.history.remember(alerted_groups(self.alert_table.active()), now);
+        }
         let (view, remarks) = view::merge_with_remarks(gathered, &mut self.history, rules);
+        self.keeper.forget(self.history.newly_replaced());
+        self.alert_table.mark_replaced(self.history.newly_replaced());
         let (mut findings, mut check_results) = self.judge(&view);
         let explanations = WatcherExplanations::adopt(
             &self.watcher_alerts,
@@ -161,6 +169,7 @@ impl Pipeline {
             impact_updates: PublishedImpacts::default(),
             learned: false,
             standby: false,
+            has_taken_over: false,
             holds_recoveries: false,
             rejected_entries: 0,
             hidden_leader_requested_at: None,
@@ -193,6 +202,7 @@ impl Pipeline {
             // Reset the backoff of health requests, because the previous active watcher may know of a write
             // error that occurred after our last health request.
             self.health_requests = HealthRequests::default();
+            self.has_taken_over = true;
         }
         self.standby = !active;
     }
@@ -240,6 +250,8 @@ impl Pipeline {
         self.history.remember(alerted_groups(&restored.alerts), now);
         restored.alerts.iter().for_each(|alert| alert.restore_cluster(&mut self.history));
         self.alert_table.replace(restored.alerts);
+        self.history
+            .forget_resolved_groups(&self.alert_table.active().map(|it| &it.identity.group).collect());
         (restored.waiting, self.count_rejected(restored.refused + invalid))
     }
 
@@ -429,9 +441,9 @@ impl Pipeline {
         let life = if self.holds_recoveries { &held } else { life };
         let replicas = |identity: &Identity| replicas_of(self.keeper.reports(), identity);
         let caught_up = self.alert_table.caught_up(view, findings, replicas);
-        let mut transitions =
-            self.alert_table
-                .apply(findings, &self.check_results, now, life, shown, |identity| about(view, identity));
+        let mut transitions = self.alert_table.resolve_replaced(now);
+        let about = |identity: &Identity| about(view, identity);
+        transitions.extend(self.alert_table.apply(findings, &self.check_results, now, life, shown, about));
         self.alert_table.await_replicas(&transitions, replicas);
         transitions.extend(caught_up);
         for alert in self.alert_table.active().filter(|alert| alert.identity.check == code::META_108) {
@@ -465,7 +477,9 @@ impl Pipeline {
         let event = |transition: &Transition| {
             let check_result =
                 transition.finding.and_then(|at| Some(self.check_results.of(findings.get(at)?)));
-            event::build(transition, check_result.as_deref(), self.assets(), self.system.name(), &context)
+            let (name, is_retired) =
+                (self.system.name(), self.history.is_retired(&transition.alert.identity.group));
+            event::build(transition, check_result.as_deref(), self.assets(), name, is_retired, &context)
         };
         transitions.iter().filter_map(event).collect()
     }
@@ -701,8 +715,8 @@ fn about(view: &ClusterView, identity: &Identity) -> SubjectInfo {
 
 /// Returns the groups and peers that the open alerts refer to, so that a watcher that inherits the alerts
 /// tracks them even if they never respond.
-fn alerted_groups(alerts: &[Alert]) -> Vec<AlertedGroup> {
-    let open = alerts.iter().filter(|alert| alert.is_open());
+fn alerted_groups<'a>(alerts: impl IntoIterator<Item = &'a Alert>) -> Vec<AlertedGroup> {
+    let open = alerts.into_iter().filter(|alert| alert.is_open());
     let reported = open.map(|alert| AlertedGroup {
         group: alert.identity.group.clone(),
         domain: alert.domain.clone(),

@@ -17,6 +17,7 @@ mod life;
 mod limits;
 mod planned;
 mod quorum;
+mod replaced;
 mod saved;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -234,7 +235,7 @@ pub struct Transition {
 pub struct EpochCoverage<'a> {
     /// Whether the epoch was complete: it had usable replies and did not end early.
     pub whole: bool,
-    /// The former keys of meta groups that now have a different key. Alerts under these keys expire at once.
+    /// The keys of meta groups that were retired, replaced or renamed. Their alerts expire at once.
     pub superseded: &'a BTreeSet<Name>,
 }
 
@@ -255,6 +256,8 @@ pub struct AlertTable {
     alerts: BTreeMap<Identity, Alert>,
     groups: GroupShares,
     overflow: u64,
+    /// The open incidents that are about a replaced system, until this watcher is active and can resolve them.
+    replaced_incidents: BTreeSet<String>,
 }
 
 impl AlertTable {

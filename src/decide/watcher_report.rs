@@ -1,6 +1,8 @@
 //! The report that a running watcher sends to CLI commands, which also reveals the meta groups that a command
 //! could not reach.
 
+mod group_names;
+
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +12,7 @@ use super::open_alert::OpenAlert;
 use crate::base::code;
 use crate::base::name::{Name, join_some};
 use crate::observe::view::{ClusterView, GroupView};
+pub(crate) use group_names::GroupNames;
 
 /// The maximum number of groups in a watcher's report.
 const GROUPS_MAX: usize = 1_000;
@@ -22,6 +25,9 @@ pub(crate) struct WatcherReport {
     /// groups.
     #[serde(default)]
     pub(crate) groups: Vec<KnownGroup>,
+    /// How the groups were renamed by [`Self::named_as_in`].
+    #[serde(skip)]
+    pub(crate) names: GroupNames,
 }
 
 /// A meta group that a watcher knows.
@@ -60,20 +66,26 @@ impl KnownGroup {
 }
 
 impl WatcherReport {
+    /// Gives the groups the names that they have in a command's view.
+    pub(crate) fn named_as_in(self, view: &ClusterView) -> Self {
+        GroupNames::new(&self.groups, view).rename_report(self)
+    }
+
     /// Returns the groups of which no peer responds to the watcher.
     pub(crate) fn unreachable(&self) -> impl Iterator<Item = (&Name, &Site)> {
         self.groups.iter().filter_map(|group| Some((&group.name, group.unreachable.as_ref()?)))
     }
 
+    /// Whether META_101 is firing for the alert's group. The group's other alerts are then left over from
+    /// servers that failed one by one.
     fn is_about_lost_site(&self, alert: &OpenAlert) -> bool {
-        alert.check == code::META_101
+        self.alerts.iter().any(|it| it.check == code::META_101 && it.is_critical() && it.group == alert.group)
             && self.unreachable().any(|(name, site)| name.as_str() == alert.group && !site.cluster_responds)
     }
 
     /// Returns the groups that the watcher knows but that are missing from the command's view, if any.
     pub(crate) fn unreachable_in(&self, view: &ClusterView) -> Option<UnreachableGroups> {
-        // Groups that share a domain are named in the order in which they first responded, so a watcher may
-        // have another name for the same group.
+        // If several groups in one domain respond, their names can't be matched, so compare their number.
         let has_another_name = |group: &KnownGroup| {
             let known = self.groups.iter().filter(|it| it.domain == group.domain && it.answering > 0);
             group.answering > 0
@@ -115,12 +127,41 @@ mod tests {
     use crate::observe::asset_snapshot::fixture::FakeCluster;
     use crate::observe::view::{self, History};
 
-    #[test]
-    fn unchecked_meta_group_can_prevent_ok_status() {
+    fn view_of_default_group() -> ClusterView {
         let mut history = History::default();
         let gathered =
             FakeCluster::new(3, &[]).epoch(|number, now, timeout| history.plan(number, now, timeout));
-        let view = view::merge(&gathered, &mut history, &Rules::default());
+        view::merge(&gathered, &mut history, &Rules::default())
+    }
+
+    #[test]
+    fn sole_responding_group_of_domain_gets_the_commands_name() {
+        for (groups, expected) in [
+            (&[("default-c1", "", 3), ("edge", "edge", 3)], ["default", "edge"]),
+            (&[("default", "", 0), ("default-c1", "", 1)], ["default-former", "default"]),
+            (&[("default", "", 3), ("default-c1", "", 0)], ["default", "default-c1"]),
+            (&[("default", "", 3), ("default-c1", "", 3)], ["default", "default-c1"]),
+        ] {
+            let alerts = groups.map(|(group, ..)| {
+                json!({"check": "META_103", "group": group, "name": "_", "state": "firing", "severity": "critical", "since": ""})
+            });
+            let site = json!({"clusters": ["c0"], "peers": [], "cluster_responds": false});
+            let known = groups.map(|(name, domain, answering)| {
+                let unreachable = (answering == 0).then_some(&site);
+                json!({"name": name, "domain": domain, "answering": answering, "unreachable": unreachable})
+            });
+            let reply = json!({"alerts": alerts, "groups": known}).to_string();
+            let report: WatcherReport = serde_json::from_str(&reply).expect("a report");
+            let report = report.named_as_in(&view_of_default_group());
+            assert!(report.alerts.iter().map(|it| &it.group).eq(expected), "{report:?}");
+            let theirs = report.groups.iter().map(|it| report.names.theirs(&it.name).as_str());
+            assert!(theirs.eq(groups.map(|(name, ..)| name)), "{report:?}");
+        }
+    }
+
+    #[test]
+    fn unchecked_meta_group_can_prevent_ok_status() {
+        let view = view_of_default_group();
         let group = |name, domain, answering| json!({"name": name, "domain": domain, "answering": answering});
         let alert = |severity| json!({"check": "META_101", "group": "edge", "name": "_", "state": "firing", "severity": severity, "since": ""});
         let lost = |cluster_responds: bool| {
@@ -128,8 +169,16 @@ mod tests {
             edge["unreachable"] = json!({"clusters": [], "peers": [], "cluster_responds": cluster_responds});
             json!({"alerts": [alert("critical")], "groups": [edge]})
         };
+        let after_lost_quorum = |state: &str, severity| {
+            let (mut reply, mut quorum, mut site) = (lost(false), alert("critical"), alert(severity));
+            (quorum["check"], site["state"]) = (json!("META_006"), json!(state));
+            reply["alerts"] = json!([quorum, site]);
+            reply
+        };
         for (reply, forbids_ok) in [
             (lost(false), Some(false)),
+            (after_lost_quorum("firing", "critical"), Some(false)),
+            (after_lost_quorum("suspected", "warning"), Some(true)),
             (lost(true), Some(true)),
             (json!({"alerts": [], "groups": [group("default", "", 3)]}), None),
             (json!({"alerts": [], "groups": [group("default-c1", "", 3)]}), None),

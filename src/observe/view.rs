@@ -82,6 +82,7 @@ pub(crate) fn merge_with_remarks(
     let epoch = &*history.follow_domains(epoch);
     let mut remarks = Remarks::default();
     inconsistencies::conflicts(epoch, &mut remarks);
+    history.discard_replaced_groups(epoch);
     history.restore_missing_groups(epoch);
     history.begin(epoch, rules);
     let replies_by_group = grouping::group_replies(epoch, history, &mut remarks);

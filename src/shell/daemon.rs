@@ -8,6 +8,7 @@ mod aux_state_files;
 mod epochs;
 mod page;
 
+use std::collections::BTreeSet;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::path::PathBuf;
@@ -18,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep_until, timeout};
 use tracing::Span;
 
+use crate::base::name::Name;
 use crate::base::rejection::Rejection;
 pub use crate::compat::shell::daemon::run;
 use crate::decide::alert::{Reason, State};
@@ -86,6 +88,7 @@ pub(crate) struct RunConfig {
     pub(crate) rotation: Rotation,
     pub(crate) inventory: InventoryOptions,
     pub(crate) planned_grace: Option<Duration>,
+    pub(crate) retired: BTreeSet<Name>,
 }
 
 impl RunConfig {
@@ -95,6 +98,7 @@ impl RunConfig {
             rotation: Rotation::default(),
             inventory: InventoryOptions::default(),
             planned_grace: None,
+            retired: BTreeSet::new(),
         }
     }
 }
@@ -141,7 +145,8 @@ pub(crate) async fn watch(
     let (client, inbox_prefix) = (poller.collector.client().clone(), config.inbox_prefix.clone());
     let (peer_limit, timeout) = (client.server_info().max_payload, config.timeout);
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
-    let watcher = Config { options, planned_grace: run.planned_grace, inventory: run.inventory };
+    let watcher =
+        Config { options, planned_grace: run.planned_grace, inventory: run.inventory, retired: run.retired };
     let (aux_state_files, aux_states) = AuxStateFiles::open(state_path.as_deref());
     let daemon = Daemon::start(watcher, held.flatten(), aux_states, clock.now());
     let alert_connection = connection_of(alerts, &client, interval, &poller);

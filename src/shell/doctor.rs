@@ -109,8 +109,10 @@ pub(crate) async fn examine_users(
     let timeout = (options.settings.rules.interval * 2 + HEARTBEAT_DELAY_MAX).clamp(LISTEN[0], LISTEN[1]);
     tokio::time::sleep_until(clock.instant(Stamp::new(0, 0).plus(LISTEN_MIN))).await;
     subscriptions.receive_until(clock.instant(Stamp::new(0, 0).plus(timeout))).await;
-    if let Some(unreachable) =
-        examination.view.as_ref().and_then(|view| subscriptions.report.unreachable_in(view))
+    if let Some(unreachable) = examination
+        .view
+        .as_ref()
+        .and_then(|view| subscriptions.report.clone().named_as_in(view).unreachable_in(view))
     {
         let item = Item::new("group", Outcome::Warning, unreachable.description());
         (examination.emit)(

@@ -13,13 +13,14 @@ pub use crate::compat::shell::one_shot::observe_unless;
 pub use crate::compat::shell::one_shot::{Shortcut, observe};
 use crate::decide::alert::AlertTable;
 use crate::decide::open_alert::{OpenAlert, has_lost_quorum};
+use crate::decide::watcher_report::WatcherReport;
 use crate::observe::epoch::EpochData;
 use crate::observe::view::RemarkKind;
 use crate::pipeline::{EpochResult, Pipeline, Settings, Step};
 use crate::present::report::settled::{More, Settled, certain_within};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::nats::ask_watcher::open_alerts;
+use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::collect::{CollectorOptions, Transport, Trouble};
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{FailoverHandle, Retry, connect};
@@ -270,7 +271,7 @@ impl<'a> OneShotObserver<'a> {
             let more = settled.wants_more(step, gathered.opened, gathered.closed, self.epochs);
             if let Some(prefix) = self.watcher_prefix.take_if(|_| more == More::ForALeader)
                 && let Some(nats) = &self.nats
-                && let Ok(alerts) = open_alerts(nats, &prefix).await
+                && let Ok(WatcherReport { alerts, .. }) = report_for(nats, &prefix, &step.view).await
                 && is_explained(step, &alerts)
             {
                 self.pipeline.record_watcher_alerts(alerts);

@@ -23,8 +23,10 @@ mod runs;
 mod status;
 mod supervision;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::base::name::Name;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
@@ -103,6 +105,8 @@ pub(crate) struct Config {
     /// How long an announced server shutdown stays a warning before it becomes critical.
     pub(crate) planned_grace: Option<Duration>,
     pub(crate) inventory: InventoryOptions,
+    /// The meta groups that are gone for good.
+    pub(crate) retired: BTreeSet<Name>,
 }
 
 /// What the daemon is waiting for.
@@ -164,7 +168,7 @@ impl Daemon {
         aux_states: AuxStateContents,
         now: Stamp,
     ) -> Self {
-        let Config { options, planned_grace, inventory } = config;
+        let Config { options, planned_grace, inventory, retired } = config;
         let Options { settings, system, mode, shared, timeout, persistent, peer_limit } = options;
         let Monitor { name, instance, .. } = settings.monitor.clone();
         let me = WatcherIdentity::new(instance, name, now.wall_ns());
@@ -174,6 +178,7 @@ impl Daemon {
         let mut pipeline = Pipeline::new(settings);
         pipeline.planned_grace = planned_grace;
         pipeline.keeper().options = inventory;
+        pipeline.history().retire(retired, now);
         let mut daemon = Self {
             pipeline: match system {
                 Some(name) => pipeline.of_system(name),
@@ -408,6 +413,7 @@ impl Daemon {
         self.last = None;
         let mut result = self.pipeline.run_epoch(&gathered);
         let step = &mut result.step;
+        self.lines.extend(self.pipeline.history().retirement_log());
         self.log_status(step);
         self.count_losses(&gathered);
         self.status_history.record(&step.view);

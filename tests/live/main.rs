@@ -22,6 +22,7 @@ mod grey;
 mod harness;
 mod helper;
 mod image;
+mod life;
 mod listen;
 mod losses;
 mod nsc;

@@ -9,6 +9,7 @@ use metawatch::alert::State;
 use metawatch::check::Severity;
 use metawatch::pipeline::Pipeline;
 use metawatch::stamp::Stamp;
+use metawatch::view::HistoryTimes;
 
 use super::model::{Group, ReplyMode, Server, server};
 use super::player::{BEGIN_NS, Script, play};
@@ -74,7 +75,7 @@ const EDGE_WITHOUT_DOMAIN: &str = "group e1 e2 e3 leader e1 version 2.15 cluster
 const EDGE_IS_LOST: &str = "all 3 servers in cluster edge are unreachable";
 const DAY: u64 = 86_400;
 
-/// Two clusters with separate meta groups, and a watcher that has seen both of them healthy.
+/// Clusters with separate meta groups, and a watcher that has seen them healthy.
 struct Sites {
     script: Script,
     watcher: Pipeline,
@@ -84,7 +85,7 @@ struct Sites {
 }
 
 impl Sites {
-    fn new(headers: [&str; 2]) -> Self {
+    fn new<const N: usize>(headers: [&str; N]) -> Self {
         let mut script = Script::default();
         assert!(headers.iter().all(|header| script.header(header)));
         let mut sites = Self { script, watcher: new_watcher(), second: 0, pages: BTreeMap::new() };
@@ -225,4 +226,154 @@ fn lost_site_warning_from_older_watcher_pages() {
     sites.watcher.adopt(serde_json::from_str(&warning).unwrap(), at(sites.second));
     sites.watcher.history().restore_runs(runs.unwrap(), at(sites.second));
     sites.expect_pages(&[EDGE_IS_LOST]);
+}
+
+const BLUE: &str = "group b1 b2 b3 leader b1 version 2.15 cluster blue";
+const GREEN: &str = "group g1 g2 g3 leader g1 version 2.15 cluster green";
+
+impl Sites {
+    fn replace_servers(&mut self, header: &str) {
+        self.script = Script::default();
+        assert!(self.script.header(header));
+    }
+
+    /// Restarts the watcher with `--retired`. It polls as a standby before it becomes active.
+    fn restart_with_retired(&mut self, groups: &[&str]) {
+        self.restart_watcher(1);
+        self.watcher.history().retire(groups.iter().map(|name| (*name).into()).collect(), at(self.second));
+        self.watcher.set_active(false);
+        (0..3).for_each(|_| self.poll());
+        self.watcher.set_active(true);
+    }
+
+    fn apply(&mut self, clauses: &str) {
+        clauses.split_terminator(';').for_each(|clause| self.script.apply(clause).unwrap());
+        (0..40).for_each(|_| self.poll());
+    }
+}
+
+#[test]
+fn restart_on_another_system_leaves_no_page() {
+    let same_names = "group b1 b2 b3 leader b1 version 2.15 cluster green";
+    let same_cluster = "group g1 g2 g3 leader g1 version 2.10 cluster blue";
+    for new in [GREEN, HUB, same_names, same_cluster] {
+        for faults in
+            ["", "b3 crashed", "b3 crashed;b2 crashed;b1 names nobody", "e1 silent;e2 silent;e3 silent"]
+        {
+            let mut sites = Sites::new([BLUE, EDGE]);
+            sites.apply(faults);
+            assert_eq!(sites.pages.is_empty(), faults.is_empty(), "{faults}");
+            sites.replace_servers(new);
+            for _ in 0..2 {
+                sites.restart_with_retired(&[]);
+                sites.apply("");
+                assert!(sites.pages.is_empty(), "{new}, {faults}: {:?}", sites.pages);
+            }
+        }
+    }
+}
+
+#[test]
+fn retired_site_stays_forgotten_without_the_setting() {
+    let mut sites = Sites::new([HUB, EDGE]);
+    sites.lose(1);
+    sites.restart_with_retired(&["hub", "edg", "e1", "default"]);
+    sites.expect_pages(&[EDGE_IS_LOST]);
+    for retired in [&["edge"][..], &[]] {
+        sites.restart_with_retired(retired);
+        sites.expect_pages(&[]);
+    }
+}
+
+#[test]
+fn retired_site_is_kept_while_no_server_responds() {
+    let mut sites = Sites::new([HUB, EDGE]);
+    sites.lose(1);
+    sites.expect_pages(&[EDGE_IS_LOST]);
+    sites.lose(0);
+    sites.restart_with_retired(&["edge"]);
+    sites.expect_pages(&[EDGE_IS_LOST]);
+}
+
+#[test]
+fn only_group_is_retired_after_shrinking_to_standalone_server() {
+    let mut sites = Sites::new([BLUE]);
+    sites.change(0, |it| it.cluster.clear());
+    sites.apply("b3 crashed;b2 crashed;b1 restarted;b1 standalone");
+    assert!(!sites.pages.is_empty());
+    for retired in [&["default"][..], &[]] {
+        sites.restart_with_retired(retired);
+        sites.expect_pages(&[]);
+    }
+}
+
+/// A reserve doesn't poll, so only the active watcher's history shows that the site has responded.
+#[test]
+fn listed_site_that_responded_pages_after_reserve_takes_over() {
+    let (mut sites, mut reserve) = (Sites::new([HUB, EDGE]), new_watcher());
+    reserve.history().retire(["edge".into()].into(), at(sites.second));
+    sites.restart_with_retired(&["edge"]);
+    sites.lose(1);
+    sites.expect_pages(&[EDGE_IS_LOST]);
+    let now = at(sites.second);
+    reserve.adopt(sites.watcher.replicated_state(std::iter::empty()), now);
+    reserve.inherit(sites.watcher.saved_history(now), HistoryTimes { received: now, confirmed: now, now });
+    sites.watcher = reserve;
+    sites.expect_pages(&[EDGE_IS_LOST]);
+}
+
+/// A watcher that saw the rebuild calls the group `default-blue`, whereas a new one would call it `default`.
+#[test]
+fn alert_in_rebuilt_cluster_continues_on_next_watcher() {
+    for is_standby in [false, true] {
+        let (mut sites, mut next) = (Sites::new([BLUE]), new_watcher());
+        sites.replace_servers("group g1 g2 g3 leader g1 version 2.15 cluster blue");
+        sites.expect_pages(&[]);
+        if is_standby {
+            play(&sites.script, &mut next, sites.second, at(sites.second));
+        }
+        sites.apply("g3 crashed");
+        let (pages, now) = (sites.pages.clone(), at(sites.second));
+        next.adopt(sites.watcher.replicated_state(std::iter::empty()), now);
+        next.history().restore_runs(sites.watcher.history().save_runs(true, now).unwrap(), now);
+        sites.watcher = next;
+        sites.expect_pages(&["g3"]);
+        assert!(sites.pages.keys().eq(pages.keys()), "{:?}", sites.pages);
+    }
+}
+
+/// No watcher is active when the new servers first respond, because none had a connection.
+#[test]
+fn alerts_resolve_if_cluster_is_rebuilt_before_takeover() {
+    for first_poll in ["", "nobody leads"] {
+        for merges_state in [false, true] {
+            let mut sites = Sites::new([BLUE]);
+            sites.apply("b3 crashed");
+            sites.replace_servers("group g1 g2 g3 leader g1 version 2.14 cluster blue");
+            sites.watcher.set_active(false);
+            sites.apply(first_poll);
+            sites.apply("g1 leads");
+            if merges_state {
+                let state = sites.watcher.replicated_state(std::iter::empty());
+                sites.watcher.merge(state, at(sites.second));
+            }
+            sites.watcher.set_active(true);
+            sites.apply("");
+            assert!(sites.pages.is_empty(), "{first_poll}, {merges_state}: {:?}", sites.pages);
+        }
+    }
+}
+
+#[test]
+fn old_saved_alert_does_not_revive_retired_site() {
+    let (mut sites, mut late) = (Sites::new([HUB, EDGE]), new_watcher());
+    sites.lose(1);
+    sites.expect_pages(&[EDGE_IS_LOST]);
+    let old_state = sites.watcher.replicated_state(std::iter::empty());
+    sites.restart_with_retired(&["edge"]);
+    sites.expect_pages(&[]);
+    late.adopt(old_state, at(sites.second));
+    late.adopt(sites.watcher.replicated_state(std::iter::empty()), at(sites.second));
+    sites.watcher = late;
+    sites.expect_pages(&[]);
 }

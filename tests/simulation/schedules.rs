@@ -47,7 +47,7 @@ fn start(options: &Options, saved: Option<ReplicatedState>, now: i64) -> Daemon 
     let files =
         AuxState::ALL.into_iter().filter(|_| options.persistent).map(|aux_state| (aux_state, None)).collect();
     Daemon::start(
-        Config { options: options.clone(), planned_grace: None, inventory },
+        Config { options: options.clone(), planned_grace: None, inventory, retired: [].into() },
         saved,
         files,
         stamp(now),

@@ -117,7 +117,7 @@ pub fn alert_event(transition: &Transition, context: &EventContext<'_>) -> Optio
     let finding = transition.finding.and_then(|index| context.findings.get(index));
     let check_result = finding.map(|finding| check_result_of(finding, context.view.group(&finding.group)));
     let name = context.system.filter(|id| !looks_generated(id));
-    event::build(transition, check_result.as_ref(), &AssetReports::new(), name, context)
+    event::build(transition, check_result.as_ref(), &AssetReports::new(), name, false, context)
 }
 
 /// Explains a fault or a suspicion, using the other findings about its group and their impact on it. Returns

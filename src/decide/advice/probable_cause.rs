@@ -99,6 +99,9 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::MajorityUnreachable | ProbableCause::Plain(CauseKind::TooFewMembers) => {
             with_partition_step(context.group, by_cause())
         }
+        ProbableCause::Plain(CauseKind::GroupUnheard) => {
+            [by_cause(), vec![retire(&context.group.key)]].concat()
+        }
         ProbableCause::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),
         ProbableCause::Busy => vec![
             instruct(format!("check the load of {name}, and its log for slow consumers on routes")),
@@ -114,6 +117,13 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         | ProbableCause::WatcherIsolatedFromGroup
         | ProbableCause::LeaderOverloaded => by_cause(),
     }
+}
+
+fn retire(group: &Name) -> Advice {
+    instruct(format!(
+        "if that site is gone for good, restart the watchers one at a time with METAWATCH_RETIRED={}",
+        super::shell_quoted(group.as_str())
+    ))
 }
 
 fn for_write_error(name: &str) -> Vec<Advice> {

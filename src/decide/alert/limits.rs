@@ -193,7 +193,7 @@ impl AlertTable {
         resolution
     }
 
-    /// Expires the alerts whose group now has a different key, or that have had no finding for
+    /// Expires the alerts whose group was retired, replaced or renamed, or that have had no finding for
     /// [`UNSHOWN_MAX`]. Alerts beyond this epoch's transition limit expire in the next epoch.
     pub(super) fn forget(&mut self, now: Stamp, shown: EpochCoverage<'_>, transitions: &mut Vec<Transition>) {
         for alert in self.alerts.values_mut().filter(|alert| alert.is_open()) {

@@ -37,6 +37,11 @@ impl Site {
         }
     }
 
+    /// Whether the group has ever responded, as opposed to being known only from another watcher's alerts.
+    pub(crate) fn has_responded(&self) -> bool {
+        !self.clusters.is_empty()
+    }
+
     /// Returns a label such as `cluster hub`, or `meta group NAME` if the group's clusters are unknown.
     fn label(&self, group: &Name) -> String {
         clusters::describe(&self.clusters).unwrap_or_else(|| format!("meta group {group}"))

@@ -119,6 +119,13 @@ impl InventoryKeeper {
         }
     }
 
+    /// Discards the inventories of groups that belong to another system.
+    pub(crate) fn forget(&mut self, groups: &[Name]) {
+        for key in groups {
+            self.changed |= self.inventories.remove(key).is_some();
+        }
+    }
+
     /// Marks the inventory entries that this epoch shows to be outdated, and recomputes which streams and
     /// consumers are affected.
     pub(crate) fn follow(&mut self, view: &ClusterView, findings: &[Finding], alerts: &AlertTable) {

@@ -237,15 +237,12 @@ impl EvidenceCollector {
 
     /// Returns the collected evidence; `None` if the servers were never polled.
     pub(crate) fn finish(self) -> Option<GateEvidence> {
-        let Self { first, polls, snapshots, assets, watcher, .. } = self;
-        Some(GateEvidence {
-            first: first?,
-            last: polls.view?,
-            snapshots,
-            assets,
-            routes: polls.routes,
-            watcher,
-        })
+        let Self { first, polls, snapshots, assets, mut watcher, .. } = self;
+        let first = first?;
+        if let WatcherResponse::Received { report, .. } = &mut watcher {
+            *report = std::mem::take(report).named_as_in(&first);
+        }
+        Some(GateEvidence { first, last: polls.view?, snapshots, assets, routes: polls.routes, watcher })
     }
 
     /// Queues a second poll if the first was inconclusive. A silent peer may just need longer to reply, or be

@@ -32,6 +32,15 @@ pub(crate) enum WatcherResponse {
     Silent,
 }
 
+impl WatcherResponse {
+    fn report(&self) -> Option<&WatcherReport> {
+        match self {
+            Self::Received { report, .. } => Some(report),
+            Self::Absent(_) | Self::Forbidden(_) | Self::Silent => None,
+        }
+    }
+}
+
 /// Everything that `ok-to-stop` collected from the servers and a watcher to decide on one or more proposed
 /// stops.
 #[derive(Debug)]
@@ -51,10 +60,7 @@ impl GateEvidence {
     /// Decides on one of the stops that this evidence was gathered for. Call [`GateDecision::decided_at`]
     /// afterwards, to check that the evidence is still fresh.
     pub(crate) fn decision(&self, stop: &StopRequest) -> GateDecision {
-        let unreachable = match &self.watcher {
-            WatcherResponse::Received { report, .. } => report.unreachable_in(&self.first),
-            WatcherResponse::Absent(_) | WatcherResponse::Forbidden(_) | WatcherResponse::Silent => None,
-        };
+        let unreachable = self.watcher.report().and_then(|report| report.unreachable_in(&self.first));
         let groups = match stop.groups(&self.first) {
             Ok(groups) => groups,
             Err(why) => {
@@ -96,7 +102,11 @@ impl GateEvidence {
     /// its own, because one blocked group says nothing about the others.
     pub(crate) fn reports(&self, stop: &StopRequest) -> Vec<GateReport> {
         let groups = stop.groups(&self.first).unwrap_or_default();
-        groups.iter().map(|group| any::report(stop, &group.key, &self.of_group(stop, group))).collect()
+        let names = self.watcher.report().map(|report| report.names.clone()).unwrap_or_default();
+        groups
+            .iter()
+            .map(|group| any::report(stop, names.theirs(&group.key), &self.of_group(stop, group)))
+            .collect()
     }
 
     /// Returns the display names of all peers, including those that appear only in an asset's replica list.

@@ -32,7 +32,7 @@ use crate::observe::wire::{Meta, Reply, Row};
 const DISPUTED_FOR: Duration = Duration::from_secs(30);
 
 /// Makes the view of every group: those that responded, and those that are remembered. Also returns the keys
-/// of the groups that another group has replaced, for example after a domain change.
+/// of the groups that were retired, or that another group has replaced, for example after a domain change.
 pub(super) fn merge_all(
     epoch: &EpochData,
     mut replies_by_group: BTreeMap<Name, GroupReplies<'_>>,
@@ -73,19 +73,25 @@ pub(super) fn merge_all(
     }
     let answering_groups = LazyCell::new(|| RespondingGroups::new(views.iter()));
     let mut silent = Vec::with_capacity(unheard.len());
+    let others_respond = !epoch.replies.is_empty();
     for (key, replies) in unheard {
         let group = history.take(&key);
-        if answering_groups.supersedes(&group, history) {
+        if answering_groups.supersedes(&group, history)
+            || (others_respond && history.is_gone_for_good(&key, &group))
+        {
             // Forget the peers, so that a server that later returns to the old group is treated as new.
             for peer in group.peers.keys() {
                 history.forget_peer(&ServerKey { peer: *peer, domain: group.domain.clone() }, &key);
             }
+            history.record_replaced(&key);
             superseded.insert(key);
         } else {
             silent.push(merge_one(key, &replies, group, history));
         }
     }
     drop(answering_groups);
+    // Repeat these in every poll, because a standby forgets a group before it may resolve the group's alerts.
+    superseded.extend(history.forgotten_groups().filter(|_| others_respond).cloned());
     views.append(&mut silent);
     views.sort_by(|a, b| a.key.cmp(&b.key));
     (views, superseded)

@@ -11,7 +11,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::history::{History, ServerHistory};
+use super::history::{History, ServerHistory, base_key};
 use super::leader::{claims, complete};
 use super::remarks::{RemarkKind, RemarkScope, Remarks};
 use crate::base::name::{Name, PeerId};
@@ -143,11 +143,6 @@ fn group_key(component: &Component<'_>, keys_by_domain: &GroupKeysByDomain) -> N
             Name::new(&format!("{}-{}", base_key(&domain).as_str(), cluster.unwrap_or_default().as_str()))
         }
     }
-}
-
-/// Returns the key of a domain's first meta group: the domain's name, or `default` without one.
-pub(super) fn base_key(domain: &Name) -> Name {
-    if domain.is_empty() { Name::new("default") } else { domain.clone() }
 }
 
 /// Returns a key that no other group has: the domain, or `default` without one. If that is taken, the cluster

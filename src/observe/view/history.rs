@@ -5,6 +5,7 @@ mod names;
 mod plan;
 mod queries;
 mod responses;
+mod retired;
 mod runs;
 mod saved;
 
@@ -82,6 +83,7 @@ pub struct History {
     pub(crate) total_outages: TotalOutages,
     restored_runs: BTreeMap<Name, runs::RestoredRuns>,
     pub(super) restored_names: names::RestoredNames,
+    retirements: retired::Retirements,
 }
 
 /// The history of one server, whether or not it is in a meta group.
@@ -173,6 +175,11 @@ pub(super) struct PeerHistory {
     pub(super) back_since: Option<Stamp>,
     pub(super) storage: StorageHistory,
     pub(super) trackers: Rare<Trackers>,
+}
+
+/// Returns the key of a domain's first meta group: the domain's name, or `default` without one.
+pub(super) fn base_key(domain: &Name) -> Name {
+    if domain.is_empty() { Name::new("default") } else { domain.clone() }
 }
 
 impl GroupHistory {
@@ -428,6 +435,10 @@ impl History {
             forgotten
                 .extend(by_age.iter().take(self.groups.len() - GROUPS_MAX).map(|(_, key)| (*key).clone()));
         }
+        self.forget_groups(&forgotten);
+    }
+
+    fn forget_groups(&mut self, forgotten: &BTreeSet<Name>) {
         if !forgotten.is_empty() {
             self.groups.retain(|key, _| !forgotten.contains(key));
             self.group_of.retain(|_, group_of| {

@@ -116,6 +116,10 @@ struct GroupOutages {
 pub(crate) struct TotalOutages(BTreeMap<Name, GroupOutages>);
 
 impl TotalOutages {
+    pub(super) fn forget(&mut self, key: &Name) {
+        self.0.remove(key);
+    }
+
     /// Checks every group in the view for a total outage.
     pub(super) fn update<'a>(
         &mut self,

@@ -47,6 +47,7 @@ pub(crate) fn build(
     result: Option<&CheckResult>,
     assets: &AssetReports,
     system_name: Option<&str>,
+    is_group_retired: bool,
     context: &EventContext<'_>,
 ) -> Option<Outgoing> {
     let (alert, now) = (&transition.alert, context.now);
@@ -83,7 +84,11 @@ pub(crate) fn build(
     details.rule = result.and_then(|result| result.rule).map(str::to_owned);
     let cause = reported.and_then(CheckResult::topic);
     details.explain = (!is_resolved).then(|| explain_command(check.code, cause.as_deref()));
-    let words = event_text(transition, result, check, group, impact, now);
+    let words = if is_group_retired && transition.reason == Reason::Forgotten {
+        summary::of_retirement(alert)
+    } else {
+        event_text(transition, result, check, group, impact, now)
+    };
     let summary = summarize(transition, words, &Labels::new(system_name, group, peer, result), &mut details);
     let mut event = AlertEvent {
         event_type: format!("{EVENT_TYPE}.{}", check.event),

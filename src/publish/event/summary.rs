@@ -70,6 +70,16 @@ pub(super) fn of_unconfirmed_resolution(reason: Reason, subject: &str) -> Option
     Some(EventText { headline, peers: None, description: description + " without a confirmed recovery" })
 }
 
+/// Returns the text for an alert that resolves because its group is listed in `--retired`.
+pub(super) fn of_retirement(alert: &Alert) -> EventText {
+    let headline = format!("meta group {} was retired", alert.identity.group);
+    EventText {
+        description: format!("{headline} with --retired, so its alerts were closed"),
+        headline,
+        peers: None,
+    }
+}
+
 /// Whether the peer has restarted since its alert began. If so, it was really down, even if the alert never
 /// fired.
 fn has_restarted(alert: &Alert, group: &GroupView) -> bool {

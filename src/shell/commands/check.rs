@@ -21,7 +21,7 @@ use crate::present::text::names;
 use crate::shell::cli::{CheckFlags, CheckFormat, UNKNOWN, values};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
-use crate::shell::nats::ask_watcher::{NoResponse, watcher_report};
+use crate::shell::nats::ask_watcher::{NoResponse, report_for};
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::terminal::report::{self, Out};
 
@@ -101,7 +101,8 @@ fn check_report(
     let is_about_assets = args.assets.wanted().is_some() && ASSETS_BROKEN.is_chosen(&rules(&flags.rules));
     let (mut watcher_reply, mut health) = (Ok(Default::default()), HealthChecks::default());
     let query = async |handle: &FailoverHandle, step: &Step| {
-        let alerts = timeout(left().unwrap_or(Duration::MAX), watcher_report(handle, args.assets.prefix()));
+        let alerts =
+            timeout(left().unwrap_or(Duration::MAX), report_for(handle, args.assets.prefix(), &step.view));
         let checks =
             OptionFuture::from(is_about_assets.then(|| HealthChecks::request(handle, step, groups, left())));
         let (alerts, checks) = tokio::join!(alerts, checks);
@@ -116,6 +117,7 @@ fn check_report(
         query,
     )?;
     selection::select_known_groups(&mut observation.result, groups, watcher_reply.as_ref().ok())?;
+    let group_names = watcher_reply.as_ref().map(|report| report.names.clone()).unwrap_or_default();
     let alerts = adopt_causes(&mut observation.result, watcher_reply, groups, &rules(&flags.rules));
     let is_ok = Assessment::new(&observation.result, &observation.alerts).status == Status::Ok
         && !alerts.iter().any(OpenAlert::is_critical);
@@ -124,7 +126,7 @@ fn check_report(
     // monitoring system runs this check all day.
     let (assets, inventories) =
         if !is_ok || (is_about_assets && (may_be_broken || format == CheckFormat::Text)) {
-            assets(&mut observation, &args.assets, connection.as_ref(), left)?
+            assets(&mut observation, &args.assets, &group_names, connection.as_ref(), left)?
         } else {
             Default::default()
         };

@@ -16,7 +16,7 @@ use crate::present::report::{json, selection};
 use crate::present::text::names;
 use crate::shell::cli::values;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::nats::ask_watcher::watcher_report;
+use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::inventory;
 use crate::shell::one_shot::{self, FullObservation, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report::{self, Out};
@@ -72,7 +72,7 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
             ..
         } = one_shot::observe_within(&config, settings, how, None, Some(&flags.prefix)).await?;
         let mut watcher = match nats {
-            Some(nats) => watcher_report(&nats, &flags.prefix).await.unwrap_or_default(),
+            Some(nats) => report_for(&nats, &flags.prefix, &result.step.view).await.unwrap_or_default(),
             None => WatcherReport::default(),
         };
         selection::select_known_groups(&mut result, &flags.group, Some(&watcher))?;
@@ -84,7 +84,7 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
             let message = format!("cannot list the streams of more than {PEERS_MAX} peers at once");
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));
         }
-        let inventories = inventory::collect(&connection, &flags.prefix, &step.view).await;
+        let inventories = inventory::collect(&connection, &flags.prefix, &step.view, &watcher.names).await;
         let reports = impact::reports(&inventories, &step.view, &step.findings, &alerts, true);
         if reports.is_empty() && watcher.unreachable().next().is_none() {
             let message = "no meta group peer returned its stream list";

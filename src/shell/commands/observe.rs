@@ -14,7 +14,7 @@ use crate::base::rules::Rules;
 use crate::decide::check::{ASSETS_BROKEN, broken_assets, of_group};
 use crate::decide::impact;
 use crate::decide::open_alert::OpenAlert;
-use crate::decide::watcher_report::WatcherReport;
+use crate::decide::watcher_report::{GroupNames, WatcherReport};
 use crate::observe::inventory::Inventories;
 use crate::observe::view::{GroupView, RemarkKind};
 use crate::pipeline::{EpochResult, Settings, Step};
@@ -61,6 +61,7 @@ impl AssetFlags {
 pub(super) fn assets(
     observation: &mut FullObservation,
     flags: &AssetFlags,
+    group_names: &GroupNames,
     connection: Option<&ConnectConfig>,
     left: impl Fn() -> Option<Duration>,
 ) -> Result<(AssetOverview, Inventories), Failure> {
@@ -79,7 +80,8 @@ pub(super) fn assets(
         broken_assets(group, of_group(findings, &group.key), inventory)
     };
     let inventories = block_on(async {
-        let Ok(mut listed) = timeout(limit(), inventory::collect(config, &prefix, view)).await else {
+        let Ok(mut listed) = timeout(limit(), inventory::collect(config, &prefix, view, group_names)).await
+        else {
             report::warn("the servers did not list their streams in time: see `metawatch impact`");
             return Ok(Inventories::new());
         };

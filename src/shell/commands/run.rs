@@ -9,6 +9,7 @@ use super::planned::PlannedFlags;
 use super::record::RecordFlags;
 use super::runtime::{block_on, stop_signal};
 use super::settings::{instance, life, monitor, rules};
+use crate::base::name::Name;
 use crate::base::rules::Rules;
 use crate::decide::impact::InventoryOptions;
 use crate::pipeline::Settings;
@@ -39,6 +40,11 @@ pub(crate) struct WatcherFlags {
     #[arg(long, env = "METAWATCH_NO_ASSET_NAMES", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     no_asset_names: bool,
+    /// Forget these meta groups and resolve their alerts, because they are gone for good. Use the names from
+    /// their alerts, comma separated. A group that responds is still monitored
+    #[arg(long, env = "METAWATCH_RETIRED", hide_env_values = true, help_heading = "Alerts")]
+    #[arg(value_name = "GROUP", value_delimiter = ',')]
+    retired: Vec<String>,
     #[command(flatten)]
     planned: PlannedFlags,
     #[command(flatten)]
@@ -66,6 +72,12 @@ pub(super) fn run(RunArgs { flags, watcher }: &RunArgs, invocation: &Invocation<
                 ..watcher.inventory.unwrap_or_default()
             },
             planned_grace: watcher.planned.grace(),
+            retired: watcher
+                .retired
+                .iter()
+                .map(|name| Name::new(name.trim()))
+                .filter(|name| !name.is_empty())
+                .collect(),
         };
         daemon::watch(&config, run, stop_signal()).await
     })

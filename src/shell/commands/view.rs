@@ -14,7 +14,7 @@ use crate::present::status::SystemStatus;
 use crate::publish::event::Extended;
 use crate::shell::cli::{ViewFlags, ViewFormat};
 use crate::shell::failure::Failure;
-use crate::shell::nats::ask_watcher::watcher_report;
+use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::terminal::report::Out;
@@ -39,8 +39,8 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
     }
     let depth = if flags.once { PollDepth::Once } else { PollDepth::Verdict(None) };
     let mut watcher_reply = Ok(Default::default());
-    let query = async |handle: &FailoverHandle, _: &Step| {
-        watcher_reply = watcher_report(handle, args.assets.prefix()).await
+    let query = async |handle: &FailoverHandle, step: &Step| {
+        watcher_reply = report_for(handle, args.assets.prefix(), &step.view).await
     };
     let (mut observation, connection) = observe_and_then(
         flags.from.as_deref(),
@@ -52,9 +52,15 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
     )?;
     let (groups, rules) = (&flags.selection.groups, rules(&flags.rules));
     selection::select_known_groups(&mut observation.result, groups, watcher_reply.as_ref().ok())?;
+    let group_names = watcher_reply.as_ref().map(|report| report.names.clone()).unwrap_or_default();
     let alerts = adopt_causes(&mut observation.result, watcher_reply, groups, &rules);
-    let (assets, _) =
-        assets(&mut observation, &args.assets, connection.as_ref().filter(|_| !flags.once), || None)?;
+    let (assets, _) = assets(
+        &mut observation,
+        &args.assets,
+        &group_names,
+        connection.as_ref().filter(|_| !flags.once),
+        || None,
+    )?;
     let assessment = Assessment::new(&observation.result, &observation.alerts).with_assets(&assets);
     let report = table::problems(&assessment).with_alerts(&alerts, &assessment, &rules);
     let report = with_connection(report, connection.as_ref(), &args.assets);

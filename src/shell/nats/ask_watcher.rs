@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 use tokio::time::{interval, sleep};
 
 use super::connect::FailoverHandle;
-use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_report::WatcherReport;
+use crate::observe::view::ClusterView;
 
 /// How long to wait if the subject has a subscriber that doesn't respond.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,13 +27,17 @@ pub(crate) enum NoResponse {
 }
 
 /// Returns the open alerts and the meta groups of the watchers under this prefix.
-pub(crate) async fn watcher_report(link: &FailoverHandle, prefix: &str) -> Result<WatcherReport, NoResponse> {
+pub(super) async fn watcher_report(link: &FailoverHandle, prefix: &str) -> Result<WatcherReport, NoResponse> {
     query_watcher(link, format!("{prefix}.alerts"), Bytes::new()).await
 }
 
-/// Returns all open alerts of the watchers under this prefix.
-pub(crate) async fn open_alerts(link: &FailoverHandle, prefix: &str) -> Result<Vec<OpenAlert>, NoResponse> {
-    Ok(watcher_report(link, prefix).await?.alerts)
+/// Like [`watcher_report`], but the groups have the names that they have in the command's `view`.
+pub(crate) async fn report_for(
+    link: &FailoverHandle,
+    prefix: &str,
+    view: &ClusterView,
+) -> Result<WatcherReport, NoResponse> {
+    Ok(watcher_report(link, prefix).await?.named_as_in(view))
 }
 
 /// Sends a request to the watchers, and returns the first reply that deserializes as `T`.

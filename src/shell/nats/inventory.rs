@@ -18,6 +18,7 @@ use super::health::{self, HealthErrors, Requester};
 use super::request::run_blocking;
 use crate::decide::alert::AlertTable;
 use crate::decide::impact::{self, AssetReports, HealthResponses, HealthRound};
+use crate::decide::watcher_report::GroupNames;
 use crate::observe::asset_snapshot::{AssetSnapshot, ListDetail};
 use crate::observe::inventory::{
     ConsumersAhead, Inventories, Inventory, InventoryRefresh, RefreshResult, is_too_large,
@@ -117,11 +118,22 @@ pub(crate) async fn current_reports(
     alerts: &AlertTable,
 ) -> AssetReports {
     let Step { view, findings, .. } = step;
-    impact::reports(&collect(config, prefix, view).await, view, findings, alerts, true)
+    impact::reports(
+        &collect(config, prefix, view, &GroupNames::default()).await,
+        view,
+        findings,
+        alerts,
+        true,
+    )
 }
 
 /// Collects the inventory of each group once, starting from a running watcher's inventory if there is one.
-pub(crate) async fn collect(config: &ConnectConfig, prefix: &str, view: &ClusterView) -> Inventories {
+pub(crate) async fn collect(
+    config: &ConnectConfig,
+    prefix: &str,
+    view: &ClusterView,
+    names: &GroupNames,
+) -> Inventories {
     let (mut refresher, mut inventories) = (InventoryRefresher::of_command(config), Inventories::new());
     if is_too_large(view) {
         return inventories;
@@ -130,7 +142,8 @@ pub(crate) async fn collect(config: &ConnectConfig, prefix: &str, view: &Cluster
     // server had before it restarted.
     let has_failed = view.groups.iter().any(|group| group.size != Some(group.answering));
     if let Ok(link) = refresher.link().await {
-        inventories = exchange::fetch(link, prefix, has_failed).await.unwrap_or_default();
+        inventories =
+            names.rename_inventories(exchange::fetch(link, prefix, has_failed).await.unwrap_or_default());
     }
     for group in &view.groups {
         let refreshed = refresher.refresh(InventoryRefresh::new(group, inventories.get(&group.key))).await;

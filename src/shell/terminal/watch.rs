@@ -141,6 +141,8 @@ impl Observer {
         self.config.preferred = self.poller.address();
         self.pipeline.confirmed_inventories = Some(self.assets.inventories(gathered.closed));
         let mut result = self.pipeline.run_epoch(&gathered);
+        let report = self.watcher.report_for(&result.step.view);
+        (self.pipeline.watcher_alerts, self.assets.group_names) = (report.alerts, report.names);
         if self.watcher.has_timed_out {
             let text = "no watcher responded in time, so open alerts may be missing";
             result.remark(RemarkKind::Note, text.to_owned());

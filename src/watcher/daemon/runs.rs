@@ -28,6 +28,9 @@ impl Daemon {
     /// opens.
     pub(super) fn restore_runs(&mut self, now: Stamp) {
         if let Some(saved) = self.take_aux_state(AuxState::Runs) {
+            // If this copy has a group that we have forgotten, replace it with ours. Otherwise we would pass it
+            // on after a takeover, and a retired group would return once the setting is removed.
+            self.kept_runs.shared.take_if(|own| !own.has_same_groups(&saved));
             self.pipeline.history().restore_runs(saved, now);
             // Write our restart records to disk again. The active watcher's copy has overwritten the file,
             // and may be missing a crash that only we saw.

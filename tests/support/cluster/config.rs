@@ -17,6 +17,8 @@ pub struct Node {
     pub jetstream: bool,
     /// The cluster to which this server connects as a leaf node.
     pub leaf_of: Option<String>,
+    /// Whether a leaf node also connects its system account to the hub.
+    pub shares_system_account: bool,
     /// Whether the store directory is on a 10 MB disk that a test can fill.
     pub tiny_disk: bool,
 }
@@ -99,6 +101,7 @@ impl Node {
             domain: String::new(),
             jetstream: true,
             leaf_of: None,
+            shares_system_account: true,
             tiny_disk: false,
         }
     }
@@ -256,7 +259,8 @@ fn leafs(layout: &Layout, node: &Node, ports: &[(String, Ports)]) -> String {
                 hubs.iter().map(|port| format!("\"nats-leaf://{user}:{user}@127.0.0.1:{port}\"")).collect();
             format!("{{ urls: [{}], account: {account} }}", urls.join(", "))
         };
-        return format!("leafnodes {{ remotes: [{}, {}] }}\n", remote("admin", "SYS"), remote("app", "APP"));
+        let system = if node.shares_system_account { remote("admin", "SYS") + ", " } else { String::new() };
+        return format!("leafnodes {{ remotes: [{system}{}] }}\n", remote("app", "APP"));
     }
     if layout.nodes.iter().any(|other| other.leaf_of.as_ref() == Some(&node.cluster)) {
         let Ports { leaf, advertised_leaf, .. } = ports_of(ports, &node.name);

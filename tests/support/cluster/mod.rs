@@ -370,13 +370,15 @@ impl Cluster {
 
     /// Starts a stopped server under a new name. The old name stays in the meta group as an offline peer.
     pub fn rename(&mut self, name: &str, new: &str) -> io::Result<()> {
-        for node in self.layout.nodes.iter_mut().filter(|node| node.name == name) {
-            new.clone_into(&mut node.name);
-        }
-        for (known, _) in self.ports.iter_mut().filter(|(known, _)| known == name) {
-            new.clone_into(known);
-        }
+        self.reconfigure(name, |node| new.clone_into(&mut node.name));
         self.boot(new)
+    }
+
+    /// Changes the settings of a stopped server, which keeps its ports.
+    pub fn reconfigure(&mut self, name: &str, change: impl FnOnce(&mut Node)) {
+        let index = self.layout.nodes.iter().position(|node| node.name == name).expect("a known server");
+        change(&mut self.layout.nodes[index]);
+        self.ports[index].0.clone_from(&self.layout.nodes[index].name);
     }
 
     /// Returns the server to which the client with this name is connected. The client must belong to the

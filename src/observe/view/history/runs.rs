@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::saved::SavedGroup;
-use super::{GROUP_TTL, GroupHistory, History};
+use super::{GROUP_TTL, GroupHistory, History, base_key};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, ServerKey};
@@ -79,6 +79,10 @@ impl SavedRuns {
         Self { confirmed_ns: Some(now.wall_ns()), ..self }
     }
 
+    pub(crate) fn has_same_groups(&self, other: &Self) -> bool {
+        self.groups.keys().eq(other.groups.keys())
+    }
+
     /// Whether to save again: more than ages and usage figures has changed since the `last` saved copy, or
     /// that copy is older than [`RENEWED_AFTER`].
     pub(crate) fn should_save_after(&self, last: &Self) -> bool {
@@ -93,7 +97,7 @@ impl SavedRuns {
         Duration::from_nanos(self.at_ns.abs_diff(last.at_ns)) >= RENEWED_AFTER
             || self.stopped != last.stopped
             || self.names != last.names
-            || !self.groups.keys().eq(last.groups.keys())
+            || !self.has_same_groups(last)
             || !self.groups.values().zip(last.groups.values()).all(same)
     }
 }
@@ -123,7 +127,9 @@ impl History {
         // Save the previously restored names again, because without a leader the servers may not list a peer
         // that is down.
         let names = self.restored_names.merged_with(peers.filter_map(|peer| peer.name.as_ref()));
-        (!groups.is_empty()).then_some(SavedRuns {
+        // After the last group is retired, overwrite its record, or it would return once the setting is removed.
+        let has_retired_all = self.retirements.lists_any() && self.restored_runs.is_empty();
+        (!groups.is_empty() || has_retired_all).then_some(SavedRuns {
             at_ns: now.wall_ns(),
             confirmed_ns: None,
             stopped,
@@ -140,6 +146,10 @@ impl History {
         let (age, times) = (now.since(made), HistoryTimes { received: made, confirmed, now });
         self.restored_names.add(&saved.names);
         self.restored_runs.clear();
+        // If any group was saved without its peers, no server can be ruled out as a member.
+        let memberships: Option<_> = saved.groups.values().map(|runs| runs.membership.clone()).collect();
+        self.retirements.unverified =
+            memberships.filter(|_| saved.groups.len() <= MESH_MAX).unwrap_or_default();
         for (key, mut runs) in saved.groups.into_iter().take(MESH_MAX) {
             let ids = runs.members.iter().map(|(peer, member)| (*peer, member.facts().0.clone())).collect();
             let was_stopped = saved.stopped;
@@ -196,7 +206,7 @@ impl History {
         }
     }
 
-    /// Whether a saved group is missing from the replies; `None` if this poll cannot tell.
+    /// Whether no reply would be filed under a saved group; `None` if this poll cannot tell.
     fn is_missing(&self, key: &Name, saved: &SavedGroup, epoch: &EpochData) -> Option<bool> {
         let has_meta = |reply: &Reply| reply.jetstream.meta().is_some();
         let is_of_other_site = |reply: &Reply| {
@@ -206,9 +216,18 @@ impl History {
         let peers =
             || epoch.replies.iter().filter(|it| saved.has_member(&it.server) && !is_of_other_site(it));
         if peers().any(|reply| has_meta(reply)) {
-            // The peers respond, but possibly under a new domain. If the old domain has an open alert,
-            // restore its group anyway: the alert resolves only when the new group supersedes the old one.
-            return Some(self.group(key).is_some() && peers().all(|it| it.server.domain != saved.domain));
+            let has_alert = self.group(key).is_some();
+            let mut in_domain = peers().filter(|it| it.server.domain == saved.domain).peekable();
+            // The peers respond under a new domain. If the old domain has an open alert, restore its group
+            // anyway: the alert resolves only when the new group supersedes the old one.
+            if in_domain.peek().is_none() {
+                return Some(has_alert);
+            }
+            // A watcher that saw the cluster being rebuilt has another name for its group than a new watcher.
+            // Restoring the group adopts that name. Otherwise its alerts would seem to be about a lost site.
+            let has_other_name =
+                in_domain.any(|it| self.group_of(&ServerKey::of(&it.server)).is_some_and(|own| own != key));
+            return Some(has_other_name || (has_alert && *key != base_key(&saved.domain)));
         }
         let is_down = !epoch.replies.is_empty() && peers().next().is_none();
         // Peers with JetStream disabled make their group count as missing only if another meta group

@@ -60,7 +60,7 @@ pub struct AlertedGroup {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SavedGroup {
-    key: Name,
+    pub(super) key: Name,
     #[serde(default, skip_serializing_if = "Name::is_empty")]
     pub(super) domain: Name,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

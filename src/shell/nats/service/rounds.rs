@@ -181,7 +181,11 @@ impl Worker {
             return WatcherResponse::Silent;
         };
         let alerts = open_alerts::critical(&Assessment::new(&result, &table));
-        let report = WatcherReport { alerts, groups: KnownGroup::all_of(&result.step.view) };
+        let report = WatcherReport {
+            alerts,
+            groups: KnownGroup::all_of(&result.step.view),
+            ..WatcherReport::default()
+        };
         WatcherResponse::Received { report, asked }
     }
 

@@ -7,7 +7,8 @@ use serde::Deserialize;
 use tokio::task::JoinSet;
 
 use crate::base::stamp::Stamp;
-use crate::decide::open_alert::OpenAlert;
+use crate::decide::watcher_report::{GroupNames, WatcherReport};
+use crate::observe::view::ClusterView;
 use crate::pipeline::Pipeline;
 use crate::shell::nats::ask_watcher::{NoResponse, query_watcher};
 use crate::shell::nats::connect::FailoverHandle;
@@ -20,7 +21,8 @@ const HELD_FOR: Duration = Duration::from_secs(10);
 /// The reply on `<prefix>.alerts`. Watchers up to 0.5.0 send only the alerts.
 #[derive(Default, Deserialize)]
 struct Reply {
-    alerts: Vec<OpenAlert>,
+    #[serde(flatten)]
+    report: WatcherReport,
     system: Option<String>,
     planned_grace_ms: Option<u64>,
 }
@@ -34,6 +36,8 @@ pub(super) struct WatcherAlerts {
     responded_at: Stamp,
     in_flight: JoinSet<Result<Reply, NoResponse>>,
     known: Reply,
+    /// How the watcher's groups matched ours in the last epoch.
+    names: GroupNames,
     pub(super) has_timed_out: bool,
 }
 
@@ -50,6 +54,7 @@ impl WatcherAlerts {
             responded_at: now,
             in_flight: JoinSet::new(),
             known: Reply::default(),
+            names: GroupNames::default(),
             has_timed_out: false,
         };
         alerts.handle_response(response, now);
@@ -62,7 +67,7 @@ impl WatcherAlerts {
             Ok(reply) => (self.known, self.responded_at) = (reply, now),
             Err(NoResponse::NoPermission) => (self.connection, self.known) = (None, Reply::default()),
             Err(NoResponse::NoWatcher | NoResponse::TimedOut) if now.since(self.responded_at) < HELD_FOR => {}
-            Err(NoResponse::NoWatcher | NoResponse::TimedOut) => self.known.alerts.clear(),
+            Err(NoResponse::NoWatcher | NoResponse::TimedOut) => self.known.report.alerts.clear(),
         }
     }
 
@@ -72,7 +77,14 @@ impl WatcherAlerts {
             self.handle_response(response, now);
         }
         pipeline.follow_watcher(self.system(), self.known.planned_grace_ms.map(Duration::from_millis), now);
-        pipeline.record_watcher_alerts(self.known.alerts.clone());
+        pipeline.record_watcher_alerts(self.names.rename_report(self.known.report.clone()).alerts);
+    }
+
+    /// Returns the watcher's latest report, with the group names of this epoch's view.
+    pub(super) fn report_for(&mut self, view: &ClusterView) -> WatcherReport {
+        let report = self.known.report.clone().named_as_in(view);
+        self.names = report.names.clone();
+        report
     }
 
     pub(super) fn system(&self) -> Option<&str> {

@@ -9,6 +9,7 @@ use crate::base::stamp::Stamp;
 use crate::decide::alert::AlertTable;
 use crate::decide::check::{broken_assets, of_group};
 use crate::decide::impact;
+use crate::decide::watcher_report::GroupNames;
 use crate::observe::inventory::Inventories;
 use crate::observe::view::GroupView;
 use crate::pipeline::{EpochResult, Step};
@@ -38,6 +39,7 @@ struct ListedAssets {
 pub(super) struct AssetWatch {
     /// The watchers' subject prefix; `None` if streams and consumers aren't checked.
     prefix: Option<String>,
+    pub(super) group_names: GroupNames,
     known: ListedAssets,
     is_current: bool,
     /// The numbers of responding servers and open incidents when the streams were last listed, and the time
@@ -94,7 +96,8 @@ impl AssetWatch {
             self.last = Some((state, now));
             let (result, alerts, config) =
                 (chosen.selected(result).into_owned(), alerts.clone(), config.clone());
-            self.in_flight.spawn(async move { list(&config, &prefix, &result, &alerts).await });
+            let names = self.group_names.clone();
+            self.in_flight.spawn(async move { list(&config, &prefix, &names, &result, &alerts).await });
         }
     }
 
@@ -110,11 +113,12 @@ impl AssetWatch {
 async fn list(
     config: &ConnectConfig,
     prefix: &str,
+    names: &GroupNames,
     result: &EpochResult,
     alerts: &AlertTable,
 ) -> ListedAssets {
     let Step { view, findings, .. } = &result.step;
-    let mut inventories = inventory::collect(config, prefix, view).await;
+    let mut inventories = inventory::collect(config, prefix, view, names).await;
     let mut broken: Vec<&GroupView> = view.groups.iter().collect();
     broken.retain(|group| {
         let inventory = inventories.get(&group.key);

@@ -1,0 +1,124 @@
+//! A table of the operations in a system's life, such as replacing a cluster or retiring a site.
+//!
+//! Every row ends with the same rule. After the manual's steps, no page is open, and `check` and
+//! `ok-to-stop --any` say OK. A crash loop then pages and makes `ok-to-stop` refuse.
+
+mod system;
+
+use Step::*;
+use system::System;
+
+/// The servers at the start of a row.
+#[derive(Clone, Copy)]
+enum Topology {
+    /// The cluster `main`, with this JetStream domain.
+    Single(&'static str),
+    /// The cluster `main` as a hub, and the leaf domain `edge`.
+    WithLeaf,
+}
+
+/// Something that an operator does, or an expectation. Servers are selected by their cluster's name.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Start(&'static str),
+    Crash(&'static str),
+    /// Stops the servers 5 seconds apart, so that alerts about the first two stay open.
+    StopOneByOne(&'static str),
+    /// Starts the stopped main cluster on its old addresses, with empty stores and these names.
+    Rebuild {
+        servers: [&'static str; 3],
+        cluster: &'static str,
+    },
+    /// Sends the watchers a signal. If they are suspended during a rebuild, they find a cluster that already
+    /// has a leader, as when addresses move.
+    SignalWatchers(&'static str),
+    /// Starts a separate cluster with this domain, and restarts metawatch with its addresses.
+    SwitchToNewCluster(&'static str),
+    /// Starts the stopped leaf site with this cluster name and domain.
+    RenameLeaf(&'static str),
+    /// Starts one server of the stopped leaf site without a cluster.
+    ShrinkLeafToStandalone,
+    /// Starts the stopped leaf site without a connection for the system account.
+    DetachLeaf,
+    /// Restarts the running watchers one at a time, with this `METAWATCH_RETIRED`.
+    RestartWatchers(&'static str),
+    /// Follows the manual's steps for retiring this group.
+    Retire(&'static str),
+    /// Stops this many watchers, which keep their state files.
+    StopWatchers(usize),
+    /// Starts the stopped watchers with this `METAWATCH_RETIRED`, and makes one of them the active one.
+    StartWatchers(&'static str),
+    /// Deletes what the stopped watchers know about the servers and their streams.
+    DeleteServerRecords,
+    ExpectPage(&'static str),
+    ExpectNoPage,
+    ExpectOkToStop,
+    ExpectLog(&'static str),
+}
+
+async fn run(topology: Topology, watchers: usize, steps: &[Step]) {
+    let mut system = System::start(topology, watchers).await;
+    for step in steps {
+        system.apply(*step).await;
+    }
+    system.expect_healthy().await;
+    system.expect_crash_loop_to_page_and_block().await;
+}
+
+macro_rules! rows {
+    (#[$attribute:meta] $($name:ident: $topology:expr, $watchers:literal, $steps:expr;)*) => {$(
+        #[tokio::test]
+        #[$attribute]
+        async fn $name() {
+            use Topology::*;
+            run($topology, $watchers, &$steps).await;
+        }
+    )*};
+}
+
+const SAME_NAMES: [&str; 3] = ["s1", "s2", "s3"];
+const NEW_NAMES: [&str; 3] = ["n1", "n2", "n3"];
+
+rows! {
+    #[doc = "CI runs this row."]
+    blue_green_with_open_alerts: Single(""), 2,
+        [StopOneByOne("main"), ExpectPage("META_001"), SwitchToNewCluster(""), ExpectLog("another system")];
+    rebuild_with_new_names_under_running_watchers: Single(""), 2,
+        [SignalWatchers("STOP"), Crash("main"), Rebuild { servers: NEW_NAMES, cluster: "main" },
+         SignalWatchers("CONT")];
+    site_is_retired_with_five_watchers: WithLeaf, 5,
+        [StopOneByOne("edge"), ExpectPage("META_101"), ExpectOkToStop, Retire("edge")];
+}
+
+rows! {
+    #[ignore = "one of the long tests"]
+    blue_green_with_late_watcher: Single(""), 3,
+        [StopWatchers(1), SwitchToNewCluster(""), StartWatchers("")];
+    blue_green_to_new_domain_with_open_alerts: Single("blue"), 3,
+        [StopOneByOne("main"), ExpectPage("META_001"), SwitchToNewCluster("green")];
+    addresses_move_to_new_cluster: Single(""), 3,
+        [SignalWatchers("STOP"), Crash("main"), Rebuild { servers: NEW_NAMES, cluster: "green" },
+         SignalWatchers("CONT"), ExpectPage("META_101"), ExpectOkToStop, Retire("default")];
+    rebuild_with_same_names: Single(""), 3,
+        [StopOneByOne("main"), StopWatchers(3), DeleteServerRecords,
+         Rebuild { servers: SAME_NAMES, cluster: "main" }, StartWatchers("")];
+    rebuild_with_new_names_and_restarted_watchers: Single(""), 3,
+        [StopOneByOne("main"), StopWatchers(3), Rebuild { servers: NEW_NAMES, cluster: "main" },
+         StartWatchers("")];
+    rebuild_with_new_names_and_late_watcher: Single(""), 3,
+        [StopWatchers(1), StopOneByOne("main"), Rebuild { servers: NEW_NAMES, cluster: "main" },
+         ExpectNoPage, StartWatchers("")];
+    site_gets_new_cluster_name_and_domain: WithLeaf, 3,
+        [Crash("edge"), RenameLeaf("lyon"), ExpectPage("META_101"), Retire("edge")];
+    site_shrinks_to_standalone_server: WithLeaf, 3,
+        [StopOneByOne("edge"), ShrinkLeafToStandalone, ExpectPage("META_101"), Retire("edge")];
+    site_leaves_system_account: WithLeaf, 1,
+        [Crash("edge"), DetachLeaf, ExpectPage("META_101"), Retire("edge")];
+    site_is_retired_while_one_watcher_is_down: WithLeaf, 3,
+        [Crash("edge"), ExpectPage("META_101"), StopWatchers(1), Retire("edge"), StartWatchers("edge"),
+         RestartWatchers("")];
+    retired_site_returns_and_fails: WithLeaf, 3,
+        [Crash("edge"), ExpectPage("META_101"), RestartWatchers("typo, edge"), ExpectNoPage, Start("edge"),
+         ExpectLog("remove it from --retired"), ExpectOkToStop, Crash("edge"), ExpectPage("META_101"),
+         Retire("edge")];
+}
