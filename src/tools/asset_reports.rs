@@ -20,6 +20,10 @@ Stream voters could not be checked, which requires nats-server 2.10.26 or later 
 and permission for RAFTZ. A stream that was scaled down or had a peer removed \
 may need more votes than its replica count suggests.";
 
+const NO_WATCHER: &str = "\
+More may be affected, because no watcher (`metawatch run`) responded with its \
+stream list. Only a watcher knows the streams whose servers are all offline.";
+
 /// Printed when nothing is affected. A stream can reject messages even though its replicas look healthy, so
 /// an empty list must not imply that every stream is healthy.
 const WHAT_IS_CHECKED: &str = "\
@@ -46,6 +50,9 @@ pub(crate) struct ImpactList {
     /// A headline for each meta group whose servers are all unreachable.
     #[serde(skip)]
     lost_sites: Vec<String>,
+    /// Whether the list is incomplete, and no watcher sent its inventory.
+    #[serde(skip)]
+    lacks_watcher: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -112,6 +119,13 @@ impl ImpactList {
         self
     }
 
+    /// Records that no watcher sent its inventory.
+    pub(crate) fn without_watcher(mut self) -> Self {
+        self.lacks_watcher = !self.sums.complete;
+        self.unchecked.extend(self.lacks_watcher.then(|| NO_WATCHER.to_owned()));
+        self
+    }
+
     /// Keeps only the streams and consumers that match `filter`, and recomputes the totals.
     pub(crate) fn only(mut self, filter: &AssetFilter) -> Self {
         let count = |list: &mut Vec<ImpactRow>| {
@@ -148,7 +162,7 @@ impl ImpactList {
         if !self.lost_sites.is_empty() {
             lines.push("Streams at an unreachable site may still be serving its local clients.".to_owned());
         }
-        if !self.sums.complete {
+        if !self.sums.complete && !self.lacks_watcher {
             lines.push(
                 "More may be affected. A stream or consumer whose servers are all offline is \
                  listed only if a watcher (`metawatch run`) saw it before they went offline."

@@ -1,6 +1,7 @@
 //! Tests the NATS micro service that a running watcher provides.
 
 pub(super) mod assets;
+mod dead_hosts;
 mod gate;
 
 use std::time::Duration;

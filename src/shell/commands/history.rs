@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use async_nats::RequestErrorKind;
 use clap::Args;
 
 use super::invocation::Invocation;
@@ -19,6 +18,7 @@ use crate::publish::history::{
 };
 use crate::shell::cli::{LineFormat, values};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::ask_watcher::{NoResponse, WatcherQuery};
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{LinkEvent, Operation, Retry, connect};
 use crate::shell::nats::service::history::request;
@@ -82,8 +82,9 @@ async fn fetch_history(
     let (subject, body) = request(prefix, query);
     let mut why = String::new();
     for _ in 0..ATTEMPTS {
-        let request = async_nats::Request::new().payload(body.clone()).timeout(Some(config.timeout));
-        why = match connection.client.send_request(subject.clone(), request).await {
+        let query =
+            WatcherQuery { timeout: config.timeout, ..WatcherQuery::new(subject.clone(), body.clone()) };
+        why = match query.send(&connection.failover_handle(), Some).await {
             Ok(reply) => match serde_json::from_slice(&reply.payload) {
                 Ok(reply) => return Ok(reply),
                 Err(_) => {
@@ -93,10 +94,9 @@ async fn fetch_history(
                     }
                 }
             },
-            Err(error) if error.kind() == RequestErrorKind::NoResponders => {
-                "no watcher is running".to_owned()
-            }
-            Err(error) => error.to_string(),
+            Err(NoResponse::NoWatcher) => "no watcher is running".to_owned(),
+            // The connection's events say which permission is missing.
+            Err(NoResponse::TimedOut | NoResponse::NoPermission) => "no watcher responded".to_owned(),
         };
         while let Ok(event) = connection.events.try_recv() {
             let LinkEvent::PermissionDenied { operation, subject } = event else { continue };

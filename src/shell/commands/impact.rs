@@ -17,7 +17,7 @@ use crate::present::text::names;
 use crate::shell::cli::values;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::ask_watcher::report_for;
-use crate::shell::nats::inventory;
+use crate::shell::nats::inventory::{self, Collected};
 use crate::shell::one_shot::{self, FullObservation, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report::{self, Out};
 use crate::tools::asset_reports::ImpactList;
@@ -84,7 +84,8 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
             let message = format!("cannot list the streams of more than {PEERS_MAX} peers at once");
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));
         }
-        let inventories = inventory::collect(&connection, &flags.prefix, &step.view, &watcher.names).await;
+        let Collected { inventories, has_watcher } =
+            inventory::collect(&connection, &flags.prefix, &step.view, &watcher.names).await;
         let reports = impact::reports(&inventories, &step.view, &step.findings, &alerts, true);
         if reports.is_empty() && watcher.unreachable().next().is_none() {
             let message = "no meta group peer returned its stream list";
@@ -96,6 +97,7 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
         }
         let list =
             ImpactList::new(&step.view, &reports).with_missing_groups(&watcher, &step.view, &inventories);
+        let list = if has_watcher { list } else { list.without_watcher() };
         Ok((list, names::with_lost_sites(&step.view, &watcher, screen)))
     })?;
     out.write(&match flags.format {

@@ -28,7 +28,7 @@ use crate::shell::files::offline;
 use crate::shell::nats::ask_watcher::NoResponse;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
-use crate::shell::nats::inventory;
+use crate::shell::nats::inventory::{self, Collected};
 use crate::shell::one_shot::{self, FullObservation, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report;
 
@@ -80,7 +80,8 @@ pub(super) fn assets(
         broken_assets(group, of_group(findings, &group.key), inventory)
     };
     let inventories = block_on(async {
-        let Ok(mut listed) = timeout(limit(), inventory::collect(config, &prefix, view, group_names)).await
+        let Ok(Collected { inventories: mut listed, .. }) =
+            timeout(limit(), inventory::collect(config, &prefix, view, group_names)).await
         else {
             report::warn("the servers did not list their streams in time: see `metawatch impact`");
             return Ok(Inventories::new());

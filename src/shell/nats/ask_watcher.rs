@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use async_nats::Message;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use serde::de::DeserializeOwned;
@@ -13,9 +14,12 @@ use crate::observe::view::ClusterView;
 
 /// How long to wait if the subject has a subscriber that doesn't respond.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// How often to resend an unanswered query. NATS delivers each one to a single watcher, whose host may have
-/// just failed.
+/// How often to resend an unanswered query.
 const REPEAT: Duration = Duration::from_millis(250);
+/// How many copies of a query to send each time. NATS delivers each copy to one random watcher, and keeps
+/// choosing those on a dead host until its routes time out. If two of three hosts are dead, all 19 copies miss
+/// in one query of 2,000. The first repeat is small, because a distant watcher gets it too.
+const COPIES: [usize; 4] = [1, 2, 8, 8];
 
 /// Why no watcher responded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,31 +50,64 @@ pub(in crate::shell) async fn query_watcher<T: DeserializeOwned>(
     subject: String,
     body: Bytes,
 ) -> Result<T, NoResponse> {
-    let (client, mut denials) = (&link.client, link.denials());
-    let inbox = client.new_inbox();
-    let requesting = async {
-        let mut replies = client.subscribe(inbox.clone()).await.map_err(|_| NoResponse::TimedOut)?;
-        let mut repeat = interval(REPEAT);
-        loop {
-            tokio::select! {
-                biased;
-                Some(reply) = replies.next() => match serde_json::from_slice(&reply.payload) {
-                    Ok(response) => return Ok(response),
-                    Err(_) if reply.status.is_some() => return Err(NoResponse::NoWatcher),
-                    Err(error) => tracing::debug!(%error, subject, "invalid reply from a watcher"),
-                },
-                Ok(denied) = denials.recv() => if denied == subject || denied == inbox {
-                    return Err(NoResponse::NoPermission);
-                },
-                _ = repeat.tick() => {
-                    client.publish_with_reply(subject.clone(), inbox.clone(), body.clone()).await.ok();
+    let decode = |reply: Message| {
+        let decoded = serde_json::from_slice(&reply.payload);
+        decoded.inspect_err(|error| tracing::debug!(%error, "invalid reply from a watcher")).ok()
+    };
+    WatcherQuery::new(subject, body).send(link, decode).await
+}
+
+/// A request that any one watcher can answer.
+pub(in crate::shell) struct WatcherQuery {
+    pub(in crate::shell) subject: String,
+    pub(in crate::shell) body: Bytes,
+    /// Where the replies go; `None` for a new inbox of the client. Don't reuse one, because several copies of
+    /// the request may be answered.
+    pub(in crate::shell) inbox: Option<String>,
+    pub(in crate::shell) timeout: Duration,
+}
+
+impl WatcherQuery {
+    pub(in crate::shell) fn new(subject: String, body: Bytes) -> Self {
+        Self { subject, body, inbox: None, timeout: TIMEOUT }
+    }
+
+    /// Returns the first reply that `decode` accepts.
+    pub(in crate::shell) async fn send<T>(
+        self,
+        link: &FailoverHandle,
+        mut decode: impl FnMut(Message) -> Option<T>,
+    ) -> Result<T, NoResponse> {
+        let Self { subject, body, inbox, timeout } = self;
+        let (client, mut denials) = (&link.client, link.denials());
+        let inbox = inbox.unwrap_or_else(|| client.new_inbox());
+        let requesting = async {
+            let mut replies = client.subscribe(inbox.clone()).await.map_err(|_| NoResponse::TimedOut)?;
+            let (mut repeat, mut copies) = (interval(REPEAT), COPIES.into_iter());
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(reply) = replies.next() => {
+                        if reply.status.is_some() {
+                            return Err(NoResponse::NoWatcher);
+                        }
+                        if let Some(response) = decode(reply) {
+                            return Ok(response);
+                        }
+                    }
+                    Ok(denied) = denials.recv() => if denied == subject || denied == inbox {
+                        return Err(NoResponse::NoPermission);
+                    },
+                    _ = repeat.tick() => for _ in 0..copies.next().unwrap_or(0) {
+                        client.publish_with_reply(subject.clone(), inbox.clone(), body.clone()).await.ok();
+                    },
                 }
             }
+        };
+        tokio::select! {
+            biased;
+            response = requesting => response,
+            () = sleep(timeout) => Err(NoResponse::TimedOut),
         }
-    };
-    tokio::select! {
-        biased;
-        response = requesting => response,
-        () = sleep(TIMEOUT) => Err(NoResponse::TimedOut),
     }
 }

@@ -119,12 +119,20 @@ pub(crate) async fn current_reports(
 ) -> AssetReports {
     let Step { view, findings, .. } = step;
     impact::reports(
-        &collect(config, prefix, view, &GroupNames::default()).await,
+        &collect(config, prefix, view, &GroupNames::default()).await.inventories,
         view,
         findings,
         alerts,
         true,
     )
+}
+
+/// The inventories that a command has collected.
+#[derive(Default)]
+pub(crate) struct Collected {
+    pub(crate) inventories: Inventories,
+    /// Whether a watcher sent its inventory, without which the streams of offline servers are unknown.
+    pub(crate) has_watcher: bool,
 }
 
 /// Collects the inventory of each group once, starting from a running watcher's inventory if there is one.
@@ -133,24 +141,26 @@ pub(crate) async fn collect(
     prefix: &str,
     view: &ClusterView,
     names: &GroupNames,
-) -> Inventories {
-    let (mut refresher, mut inventories) = (InventoryRefresher::of_command(config), Inventories::new());
+) -> Collected {
+    let mut refresher = InventoryRefresher::of_command(config);
     if is_too_large(view) {
-        return inventories;
+        return Collected::default();
     }
     // Only a running watcher remembers which replicas an unresponsive server hosts, or which replicas a
     // server had before it restarted.
     let has_failed = view.groups.iter().any(|group| group.size != Some(group.answering));
-    if let Ok(link) = refresher.link().await {
-        inventories =
-            names.rename_inventories(exchange::fetch(link, prefix, has_failed).await.unwrap_or_default());
-    }
+    let fetched = match refresher.link().await {
+        Ok(link) => exchange::fetch(&link.failover_handle(), prefix, has_failed).await,
+        Err(_) => None,
+    };
+    let (has_watcher, mut inventories) =
+        (fetched.is_some(), names.rename_inventories(fetched.unwrap_or_default()));
     for group in &view.groups {
         let refreshed = refresher.refresh(InventoryRefresh::new(group, inventories.get(&group.key))).await;
         refreshed.failures.iter().for_each(|failure| tracing::warn!("{failure}"));
         inventories.insert(refreshed.group, refreshed.inventory);
     }
-    inventories
+    Collected { inventories, has_watcher }
 }
 
 /// Lists the streams and consumers of these meta groups again while they have faults that may be transient,

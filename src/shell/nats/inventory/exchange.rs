@@ -10,7 +10,6 @@
 //! (measured on 2.15.1).
 
 use std::io::{BufReader, Read};
-use std::time::Duration;
 
 use async_nats::Client;
 use bytes::Bytes;
@@ -18,22 +17,18 @@ use flate2::Compression;
 use flate2::read::{GzDecoder, GzEncoder};
 use futures_util::StreamExt;
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 use crate::observe::inventory::Inventories;
-use crate::shell::nats::asset_snapshot::connection_failure;
-use crate::shell::nats::connect::Link;
-use crate::shell::nats::request::OpenRequest;
+use crate::shell::nats::ask_watcher::{NoResponse, WatcherQuery};
+use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::request::run_blocking;
 
 /// The maximum chunk size in bytes, which is small enough not to delay the polling connection.
 const PAGE_MAX: usize = 64 << 10;
 /// The maximum size of a transferred inventory in bytes, both before and after decompression.
 const BYTES_MAX: usize = 64 << 20;
-/// How long to wait for each chunk.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many times to attempt the transfer while a server is down, because the watcher that receives a request
-/// may be on the failed host.
+/// How many times to attempt the transfer while a server is down, because only a watcher knows that server's
+/// streams.
 const TRIES: usize = 3;
 
 fn subject(prefix: &str) -> String {
@@ -70,36 +65,29 @@ fn pack(inventories: &Inventories) -> std::io::Result<Vec<u8>> {
 }
 
 /// Returns the inventories of any one watcher, or `None` if no watcher responds.
-pub(super) async fn fetch(link: &mut Link, prefix: &str, has_failed: bool) -> Option<Inventories> {
-    let client = link.client.clone();
-    let tries = async {
-        for _ in 0..if has_failed { TRIES } else { 1 } {
-            let packed = pages(&client, prefix).await?;
-            let json = GzDecoder::new(&*packed).take(BYTES_MAX as u64);
-            if let Ok(inventories) = serde_json::from_reader(BufReader::new(json)) {
-                return Some(inventories);
-            }
+pub(super) async fn fetch(link: &FailoverHandle, prefix: &str, has_failed: bool) -> Option<Inventories> {
+    for _ in 0..if has_failed { TRIES } else { 1 } {
+        let packed = pages(link, prefix).await?;
+        let json = GzDecoder::new(&*packed).take(BYTES_MAX as u64);
+        if let Ok(inventories) = serde_json::from_reader(BufReader::new(json)) {
+            return Some(inventories);
         }
-        None
-    };
-    tokio::select! {
-        inventories = tries => inventories,
-        _ = connection_failure(link, |denied| !denied.starts_with("$SYS.")) => None,
     }
+    None
 }
 
 /// Downloads a watcher's gzipped inventory chunk by chunk. The data is truncated if a chunk times out.
-/// Returns `None` if no watcher is running.
-async fn pages(client: &Client, prefix: &str) -> Option<Vec<u8>> {
-    let inbox = format!("{}-{}", subject(prefix), client.new_inbox().rsplit('.').next()?);
+/// Returns `None` if no watcher is running, or we may not query one.
+async fn pages(link: &FailoverHandle, prefix: &str) -> Option<Vec<u8>> {
     let mut packed = Vec::new();
     while packed.len() < BYTES_MAX {
-        let request = OpenRequest::new(subject(prefix), packed.len().to_string());
-        let mut replies = OpenRequest { inbox: Some(inbox.clone()), ..request }.send(client).await.ok()?;
-        match timeout(PAGE_TIMEOUT, replies.next()).await {
-            Ok(None) => return None,
-            Ok(Some(page)) if !page.payload.is_empty() => packed.extend_from_slice(&page.payload),
-            _ => break,
+        let inbox = Some(format!("{}-{}", subject(prefix), link.client.new_inbox().rsplit('.').next()?));
+        let query =
+            WatcherQuery { inbox, ..WatcherQuery::new(subject(prefix), packed.len().to_string().into()) };
+        match query.send(link, |reply| Some(reply.payload)).await {
+            Ok(page) if !page.is_empty() => packed.extend_from_slice(&page),
+            Ok(_) | Err(NoResponse::TimedOut) => break,
+            Err(NoResponse::NoWatcher | NoResponse::NoPermission) => return None,
         }
     }
     Some(packed)

@@ -118,7 +118,7 @@ async fn list(
     alerts: &AlertTable,
 ) -> ListedAssets {
     let Step { view, findings, .. } = &result.step;
-    let mut inventories = inventory::collect(config, prefix, view, names).await;
+    let mut inventories = inventory::collect(config, prefix, view, names).await.inventories;
     let mut broken: Vec<&GroupView> = view.groups.iter().collect();
     broken.retain(|group| {
         let inventory = inventories.get(&group.key);

@@ -1,0 +1,42 @@
+//! Until the routes to a dead host time out, the servers keep sending requests to the watcher on that host.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::cluster::application::{Application, assets};
+use crate::cluster::watch::Watching;
+use crate::fixtures::commands::{ADMIN, connect, eventually, run_json};
+use crate::fixtures::sidecars::{active_watcher, beside_each};
+use crate::fixtures::three;
+
+#[tokio::test]
+async fn commands_reach_the_only_surviving_watcher() {
+    let mut cluster = three().await;
+    let url = cluster.url("s1");
+    Application(connect(&url, "app").await).create(&assets(&[(1, 9)]), "file").await.unwrap();
+    let (watchers, mut watch) = (beside_each(&cluster), cluster.observe(Watching::default()).await.unwrap());
+    active_watcher(&mut watch, 3).await;
+    let inventory = cluster.dir().join("beside-s1.state.inventory");
+    eventually(async || (inventory.exists(), json!("no inventory"))).await;
+    for host in ["s2", "s3"] {
+        cluster.freeze(host).unwrap();
+        watchers[&format!("beside-{host}")].signal("STOP").unwrap();
+    }
+    watch.expect("a lost quorum", |event| event.check == "META_006").await;
+
+    let call = async |number: u32| {
+        sleep(number * Duration::from_millis(300)).await;
+        let (_, impact) = run_json(&url, ADMIN, "impact").await;
+        assert!(impact["streams"]["unavailable"].as_u64() > Some(0), "{impact:#}");
+        let (code, history) = run_json(&url, ADMIN, "history").await;
+        assert_eq!(code, 0, "{history:#}");
+    };
+    join_all((0..12).map(call)).await;
+
+    watchers["beside-s1"].signal("STOP").unwrap();
+    let (_, impact) = run_json(&url, ADMIN, "impact").await;
+    assert!(impact["unchecked"].to_string().contains("no watcher"), "{impact:#}");
+}
