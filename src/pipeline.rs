@@ -133,7 +133,7 @@ impl Pipeline {
         let checks = check::chosen(rules);
         let step = Step { view, findings, checks, events, heartbeat, next_in, unchanged_groups: 0 };
         let (check_results, assets) = (Arc::clone(&self.check_results), self.assets().clone());
-        EpochResult {
+        let mut result = EpochResult {
             step,
             check_results,
             remarks,
@@ -141,7 +141,15 @@ impl Pipeline {
             explanations,
             system_name: self.system.name().map(str::to_owned),
             planned_grace: self.planned_grace,
-        }
+        };
+        // When a leader without a quorum steps down, META_006 has no verdict until an election could have ended.
+        // Keep explaining its open alert meanwhile. The alerts are already updated, so this affects only reports.
+        let is_firing = |it: &Finding| {
+            self.alert_table.get(&Identity::of(it)).is_some_and(|it| it.state == State::Firing)
+        };
+        self.conclude_if(&mut result, Duration::ZERO, is_firing);
+        self.check_results = Arc::clone(&result.check_results);
+        result
     }
 
     /// Processes one poll: replies → view → findings → alerts → events. Every stage uses the end of the poll
@@ -365,9 +373,13 @@ impl Pipeline {
     /// Reports a lost quorum without waiting for an election, for a `metawatch check` with a short deadline.
     /// See [`check::conclude_early`].
     pub(crate) fn conclude(&self, result: &mut EpochResult, least: Duration) {
+        self.conclude_if(result, least, |_| true);
+    }
+
+    fn conclude_if(&self, result: &mut EpochResult, least: Duration, is_wanted: impl Fn(&Finding) -> bool) {
         let EpochResult { step: Step { view, findings, .. }, check_results, .. } = result;
         self.with_context(view, |context| {
-            for finding in findings {
+            for finding in findings.iter_mut().filter(|it| it.verdict == Verdict::Unknown && is_wanted(it)) {
                 let group = view.group(&finding.group);
                 if let Some(early) =
                     group.and_then(|group| check::conclude_early(finding, group, least, context))

@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 
 use shared_str::SharedStr;
-pub(crate) use short::{ShortNames, elided};
+pub(crate) use short::{ShortNames, elided, first_label};
 
 /// The longest name that is kept in full, in bytes. nats-server allows longer ones, but nobody reads them.
 pub const NAME_BYTES_MAX: usize = 128;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use crate::base::name::Name;
+use crate::base::name::{Name, thousands};
 use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, Availability, CatchUp};
 use crate::observe::view::ClusterView;
 use crate::pipeline::EpochResult;
@@ -87,14 +87,21 @@ impl AssetOverview {
     /// assets of the group `except` aren't named, because the caller has already printed them.
     fn sentences(&self, except: Option<&str>) -> impl Iterator<Item = (&'static str, &Name, String)> {
         let sentences = self.assets.iter().flat_map(move |one| {
-            let named = |availability| {
+            let AssetImpact { streams, consumers, .. } = one.impact;
+            let named = |availability, total: u64| {
                 let assets = one.impact.worst.iter().filter(|asset| asset.state == Some(availability));
-                assets.map(ToString::to_string).reduce(|all, name| all + ", " + &name)
+                let more = total.saturating_sub(assets.clone().count() as u64);
+                let names = assets.map(ToString::to_string).reduce(|all, name| all + ", " + &name)?;
+                Some(if more > 0 { format!("{names} and {} more", thousands(more)) } else { names })
             };
             // List degraded assets only if none is unavailable.
-            let degraded = || named(Availability::Degraded).map(|names| ("degraded", Some(names)));
+            let degraded = || {
+                named(Availability::Degraded, streams.no_margin + consumers.no_margin)
+                    .map(|names| ("degraded", Some(names)))
+            };
             let side = if one.local { "from here: " } else { "" };
-            let down = named(Availability::Unavailable).map(|names| ("down", Some(format!("{side}{names}"))));
+            let down = named(Availability::Unavailable, streams.unavailable + consumers.unavailable)
+                .map(|names| ("down", Some(format!("{side}{names}"))));
             let worst = down.or_else(degraded);
             let worst =
                 worst.filter(|_| one.impact.streams.unavailable == 0 || except != Some(one.group.as_str()));

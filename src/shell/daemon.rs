@@ -8,8 +8,7 @@ mod aux_state_files;
 mod epochs;
 mod page;
 
-use std::collections::BTreeSet;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -117,7 +116,7 @@ pub(crate) async fn watch(
     let RunOptions { settings, system, state, alerts, mode, record, page, notify } = run.options;
     let mut service_manager = ServiceManager::open(notify.as_ref());
     let mut page = StatusPage::start(page)?;
-    let interval = settings.rules.interval;
+    let (interval, retired) = (settings.rules.interval, run.retired);
     let mut recorder = record.map(|path| Recorder::rotating(&path, interval, run.rotation)).transpose()?;
     let answers = recorder.as_mut().map(|recorder| recorder.reply_log(clock));
     let (state, held) = StateFile::open(&state)?.unzip();
@@ -145,8 +144,7 @@ pub(crate) async fn watch(
     let (client, inbox_prefix) = (poller.collector.client().clone(), config.inbox_prefix.clone());
     let (peer_limit, timeout) = (client.server_info().max_payload, config.timeout);
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
-    let watcher =
-        Config { options, planned_grace: run.planned_grace, inventory: run.inventory, retired: run.retired };
+    let watcher = Config { options, planned_grace: run.planned_grace, inventory: run.inventory, retired };
     let (aux_state_files, aux_states) = AuxStateFiles::open(state_path.as_deref());
     let daemon = Daemon::start(watcher, held.flatten(), aux_states, clock.now());
     let alert_connection = connection_of(alerts, &client, interval, &poller);

@@ -143,7 +143,7 @@ fn responding_server_not_reported_stopped() {
     let last = firing(file.path(), "30s", "warning").pop().unwrap();
     let summary = last["description"].as_str().unwrap();
     assert!(
-        summary.starts_with("s3 is offline (JetStream disabled). Alert escalates after 30 s offline"),
+        summary.starts_with("s3 is offline (JetStream disabled). You will be paged after 30 s offline"),
         "{summary}"
     );
 }

@@ -209,7 +209,11 @@ fn truncated_heartbeat_lists_quorum_loss_first() {
     let step = watch.epoch(replies.iter().map(|reply| (reply, 3))).step;
     let report = CheckReport::new(&step, 6, watch.pipeline.alert_table());
     let held = report.findings.iter().filter(|finding| finding.held == Some(State::Firing)).count();
-    assert_eq!(held, 26);
+    assert_eq!(held, 25);
+    // Too few peers respond to elect a leader, so this poll confirms the 26th alert.
+    let quorum = &report.findings[0];
+    assert_eq!((quorum.check, quorum.verdict.is_bad(), quorum.held), ("META_006", true, None));
+    assert!(!quorum.advice.is_empty());
 }
 
 /// Of a hundred servers, only the last still has a route to the silent server. That one route proves that the

@@ -45,6 +45,12 @@ impl ShortNames {
         distinct.then_some(Self { by_full_name })
     }
 
+    /// Reduces each name to its first label, unless two peers would then look alike.
+    pub(crate) fn first_labels(&self) -> Self {
+        let labels = self.by_full_name.keys().map(|name| (name.clone(), first_label(name).to_owned()));
+        Self::if_distinct(labels.collect()).unwrap_or_else(|| self.clone())
+    }
+
     /// Returns `name` without the shared suffix, or unchanged if it is not one of the peers.
     pub(crate) fn get<'a>(&'a self, name: &'a str) -> &'a str {
         self.by_full_name.get(name).map_or(name, String::as_str)
@@ -84,6 +90,13 @@ impl ShortNames {
         }
         result
     }
+}
+
+/// Returns the part of a host name that identifies the host. A dot before a digit doesn't end it, because that
+/// is probably part of an IP address.
+pub(crate) fn first_label(name: &str) -> &str {
+    let ends_label = |at: &usize| *at > 0 && name[at + 1..].starts_with(|c: char| !c.is_ascii_digit());
+    name.match_indices('.').map(|(at, _)| at).find(ends_label).map_or(name, |at| &name[..at])
 }
 
 /// Shortens a name to `max` characters. For peer names, use [`ShortNames::fit`] instead. The middle is

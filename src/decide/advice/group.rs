@@ -79,13 +79,13 @@ pub(super) fn with_partition_step(group: &GroupView, mut steps: Vec<Advice>) -> 
     let is_unknown = theirs.iter().any(|cluster| cluster.is_empty());
     let (place, step) = match (theirs.is_disjoint(&ours), is_unknown) {
         (true, false) => {
-            let gateways = if theirs.len() == 1 { "gateway to it" } else { "gateways to them" };
+            let them = if theirs.len() == 1 { "it" } else { "them" };
             let clusters = describe(theirs).unwrap_or_default();
             (
                 0,
                 format!(
-                    "metawatch may be partitioned from {clusters}. Check the {gateways}, and run `metawatch \
-                     check` there"
+                    "metawatch may be partitioned from {clusters}. Check the gateways or leaf node \
+                     connections to {them}, and run `metawatch check` there"
                 ),
             )
         }
@@ -93,7 +93,7 @@ pub(super) fn with_partition_step(group: &GroupView, mut steps: Vec<Advice>) -> 
             0,
             format!(
                 "this may be a network partition, so run `metawatch check` locally on {missing}. If they \
-                 are up, repair the gateway or the routes to them"
+                 are up, repair the routes, gateways or leaf node connections to them"
             ),
         ),
         (true, true) | (false, _) => (

@@ -143,7 +143,7 @@ fn headline(state: PlannedStop, stop: &AnnouncedStop<'_>, check_result: &CheckRe
         | PlannedStop::NotAlone(_) => stop.peer.answer != Answer::None && cause != CauseKind::Unknown,
     });
     let rest = match state {
-        PlannedStop::InGrace(grace) => format!(". Alert escalates after {} offline", human_duration(grace)),
+        PlannedStop::InGrace(grace) => format!(". You will be paged after {} offline", human_duration(grace)),
         PlannedStop::Overdue(grace) if has_other_cause => {
             format!(", and its grace period of {} has expired", human_duration(grace))
         }

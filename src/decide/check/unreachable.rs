@@ -66,6 +66,11 @@ pub(crate) fn absentees(group: &GroupView, lost: &[Name]) -> Option<String> {
     down.into_iter().chain(unreachable).reduce(|down, unreachable| format!("{down}, {unreachable}"))
 }
 
+/// Returns a briefer form of [`absentees`], as in `s2, s3 missing`.
+pub(crate) fn missing_peers(group: &GroupView) -> Option<String> {
+    names(silent(group)).map(|names| format!("{names} missing"))
+}
+
 /// Returns the server that metawatch is connected to, if its route to this silent peer is probably down. That
 /// is the case if our server receives nothing from the peer while other servers do; a busy peer would be slow
 /// for all of them.

@@ -90,25 +90,7 @@ impl FindingReport {
             },
             None => (summary_without_fault(finding, group, peer, &subject, assessment), Vec::new()),
         };
-        let summary = match held {
-            Some(_) if finding.verdict.is_well() => {
-                format!("{summary}, but its alert stays open until it is stable")
-            }
-            Some(_) if finding.cause() == Some(CauseKind::Restarted) => summary,
-            Some(State::Firing) if finding.check == code::META_001 => {
-                format!("last known state of {subject}: offline ({summary})")
-            }
-            Some(State::Firing) if finding.about() == Subject::Condition => {
-                format!("{subject} still has an open alert: {}", title(finding))
-            }
-            Some(State::Firing) => {
-                let fault =
-                    check::by_code(finding.check).map_or("fault", |check| check.event).replace('_', " ");
-                format!("last known state of {subject}: {fault} ({summary})")
-            }
-            Some(State::Suspected) => format!("last known state of {subject}: suspected ({summary})"),
-            Some(State::Resolved) | None => summary,
-        };
+        let summary = with_open_alert(summary, held, finding, group, &subject);
         Self {
             check: finding.check,
             group: group.key.as_str().to_owned(),
@@ -162,6 +144,45 @@ impl FindingReport {
 
 fn title(finding: &Finding) -> &'static str {
     check::by_code(finding.check).map_or("", |check| check.title)
+}
+
+/// Adds the state of an alert that is still open although this poll does not confirm it.
+fn with_open_alert(
+    summary: String,
+    held: Option<State>,
+    finding: &Finding,
+    group: &GroupView,
+    subject: &str,
+) -> String {
+    match held {
+        Some(_) if finding.verdict.is_well() => {
+            format!("{summary}, but its alert stays open until it is stable")
+        }
+        Some(_) if finding.cause() == Some(CauseKind::Restarted) => summary,
+        // Without a quorum, the poll can only say that the peer is unreachable, which agrees with its alert.
+        Some(State::Firing)
+            if finding.check == code::META_001 && group.quorum_gone() && finding.problem.words.is_some() =>
+        {
+            summary
+        }
+        Some(State::Firing)
+            if finding.check == code::META_006 && group.heard && group.leaderless.is_some() =>
+        {
+            format!("{subject} lost its quorum, and no meta leader is confirmed yet")
+        }
+        Some(State::Firing) if finding.check == code::META_001 => {
+            format!("last known state of {subject}: offline ({summary})")
+        }
+        Some(State::Firing) if finding.about() == Subject::Condition => {
+            format!("{subject} still has an open alert: {}", title(finding))
+        }
+        Some(State::Firing) => {
+            let fault = check::by_code(finding.check).map_or("fault", |check| check.event).replace('_', " ");
+            format!("last known state of {subject}: {fault} ({summary})")
+        }
+        Some(State::Suspected) => format!("last known state of {subject}: suspected ({summary})"),
+        Some(State::Resolved) | None => summary,
+    }
 }
 
 /// Returns the summary of a finding that reports no problem.

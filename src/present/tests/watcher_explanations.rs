@@ -136,6 +136,34 @@ const TWO_CRASHES: &[(u32, &str)] =
     &[(9, "s3 crashed; s1 says s3 lost 11s"), (20, "s2 crashed; nobody leads")];
 
 #[test]
+fn lost_quorum_keeps_its_steps_when_the_surviving_leader_steps_down() {
+    for seconds in [1, 5, 12] {
+        let frozen = "s2 silent; s3 silent; s1 says s2 lost 11s; s1 says s3 lost 11s";
+        let system = System::after(&[(18, frozen), (seconds, "nobody leads")]);
+        let (report, alerts) = (system.watcher.explanation_json(), json!(system.alerts()));
+        assert!(report[1].to_string().contains("has lost its quorum"), "{report:#}");
+        assert!(report[4].to_string().contains("bring back s2, s3"), "{report:#}");
+        assert!(!alerts.to_string().contains("last known state"), "{alerts:#}");
+    }
+}
+
+#[test]
+fn quorum_page_drops_other_words_before_it_cuts_host_names() {
+    for (size, suffix, expected) in [
+        (3, "internal.example.com", "quorum lost. #2, #3 unreachable from #1."),
+        (3, "zone-#.example.com", "quorum lost. #2, #3 unreachable from #1."),
+        (5, "internal.example.com", "quorum lost. #3, #4, #5 missing."),
+    ] {
+        let host = |number: usize| format!("nats-prod-euw1-0#.{suffix}").replace('#', &number.to_string());
+        let hosts: Vec<String> = (1..=size).map(host).collect();
+        let header = format!("group {} leader {} version 2.14 cluster prod", hosts.join(" "), hosts[0]);
+        let silent: String = hosts[size / 2..].iter().map(|host| format!("{host} silent; ")).collect();
+        let title = System::with_header(&header, &[(15, &(silent + "nobody leads"))]).watcher.title();
+        assert_eq!(title, format!("prod: {}", expected.replace('#', "nats-prod-euw1-0")));
+    }
+}
+
+#[test]
 fn check_and_view_report_same_cause_as_watcher() {
     for (lines, cause, expected) in [
         (FROZEN, "frozen_or_partitioned", "s3 is offline (frozen or partitioned)"),

@@ -65,7 +65,6 @@ pub(crate) fn build(
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
     // A group that no server reports has no entry in `impacts`.
     let impact = context.impacts.get(&group.key).copied().unwrap_or_else(|| check::impact(group, &[]));
-    let condition = check.about == check::Subject::Condition;
     let is_resolved = !alert.is_open();
     let reported = result.filter(|result| result.verdict.is_bad() && !is_resolved);
     let advise = |check_result: &CheckResult| {
@@ -90,6 +89,7 @@ pub(crate) fn build(
         event_text(transition, result, check, group, impact, now)
     };
     let summary = summarize(transition, words, &Labels::new(system_name, group, peer, result), &mut details);
+    let condition = check.about == check::Subject::Condition;
     let mut event = AlertEvent {
         event_type: format!("{EVENT_TYPE}.{}", check.event),
         id: format!("{}.{}", alert.incident, alert.sequence),
@@ -121,8 +121,7 @@ pub(crate) fn build(
         monitor: context.monitor.clone(),
     };
     fit(&mut event);
-    let subject = event.subject(context.prefix, alert.subject_name.as_str());
-    Some(Outgoing::new(subject, event, details))
+    Some(Outgoing::new(event.subject(context.prefix, alert.subject_name.as_str()), event, details))
 }
 
 /// Returns the summary that a notification for this firing alert would have now.
@@ -172,7 +171,7 @@ fn event_text(
 /// Returns the one-line summary, and stores the full description in `details`.
 fn summarize(
     Transition { alert, .. }: &Transition,
-    EventText { mut headline, peers, mut description }: EventText,
+    EventText { mut headline, brief_headlines, peers, mut description }: EventText,
     labels: &Labels,
     details: &mut Details,
 ) -> String {
@@ -201,6 +200,7 @@ fn summarize(
     SummaryParts {
         system: &labels.system,
         headline: &printable(&headline),
+        brief_headlines: &Vec::from_iter(brief_headlines.iter().map(|it| printable(it).into_owned())),
         server: labels.server.as_deref(),
         group_peers: &labels.group_peers,
         places: &labels.places,

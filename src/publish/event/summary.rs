@@ -9,7 +9,7 @@ use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::alert::{Alert, Reason, State};
 use crate::decide::check::attribution::Attribution;
 use crate::decide::check::clusters;
-use crate::decide::check::unreachable::{absentees, may_work_elsewhere, our_side};
+use crate::decide::check::unreachable::{absentees, may_work_elsewhere, missing_peers, our_side};
 use crate::decide::check::{
     CauseKind, Check, CheckResult, Grounds, Impact, ProbableCause, Site, Verdict, Witness, offline,
 };
@@ -23,9 +23,12 @@ const QUOTED_MAX: usize = 2;
 const QUOTED_BYTES_MAX: usize = 400;
 
 /// The human-readable text of an event.
+#[derive(Default)]
 pub(super) struct EventText {
     /// What has happened, for the summary. It does not name the group.
     pub(super) headline: String,
+    /// Versions of the headline with fewer words, for when long names leave no room for it.
+    pub(super) brief_headlines: Vec<String>,
     /// How many peers are online, for the summary.
     pub(super) peers: Option<String>,
     /// The long form of the headline and the peer count.
@@ -34,12 +37,12 @@ pub(super) struct EventText {
 
 impl EventText {
     fn plain(headline: String) -> Self {
-        Self { description: headline.clone(), headline, peers: None }
+        Self { description: headline.clone(), headline, ..Self::default() }
     }
 
     fn with_peers(headline: String, in_full: &str, group: &GroupView, impact: Impact) -> Self {
         let description = format!("{in_full}. {}", sentence(&peers_online(group, impact), group));
-        Self { headline, peers: peers_in_summary(group, impact), description }
+        Self { headline, peers: peers_in_summary(group, impact), description, ..Self::default() }
     }
 }
 
@@ -67,7 +70,11 @@ pub(super) fn of_unconfirmed_resolution(reason: Reason, subject: &str) -> Option
     } else {
         return None;
     };
-    Some(EventText { headline, peers: None, description: description + " without a confirmed recovery" })
+    Some(EventText {
+        headline,
+        description: description + " without a confirmed recovery",
+        ..EventText::default()
+    })
 }
 
 /// Returns the text for an alert that resolves because its group is listed in `--retired`.
@@ -76,7 +83,7 @@ pub(super) fn of_retirement(alert: &Alert) -> EventText {
     EventText {
         description: format!("{headline} with --retired, so its alerts were closed"),
         headline,
-        peers: None,
+        ..EventText::default()
     }
 }
 
@@ -161,13 +168,21 @@ pub(super) fn of_group(
         let (check, diagnosis) = (alert.identity.check, &alert.diagnosis);
         if check == code::META_101 {
             let headline = site_headline(group, alert.state == State::Suspected);
-            return EventText { description: with_reasons(&headline, result), headline, peers: None };
+            return EventText {
+                description: with_reasons(&headline, result),
+                headline,
+                ..EventText::default()
+            };
         }
         let description = group_fault(check, group, result, diagnosis);
         let headline = group_phrases(check, group, result, diagnosis).0;
         let is_short = result.and_then(|result| result.cause()) == Some(CauseKind::TooFewMembers);
         let absentees = absentees(group, lost_clusters(result)).filter(|_| is_short);
+        let fault = if is_new(diagnosis) && !group.had_list { "no meta leader yet" } else { "quorum lost" };
+        // A lost cluster's name is already briefer than the names of its servers.
+        let missing = missing_peers(group).filter(|_| is_short && lost_clusters(result).is_empty());
         return EventText {
+            brief_headlines: absentees.iter().chain(&missing).map(|who| format!("{fault}. {who}")).collect(),
             peers: peers_responding(group).filter(|_| absentees.is_none()),
             headline: absentees.map_or(headline.to_owned(), |absentees| format!("{headline}. {absentees}")),
             description,

@@ -26,6 +26,8 @@ pub(crate) struct SummaryParts<'a> {
     pub(crate) system: &'a str,
     /// What has happened.
     pub(crate) headline: &'a str,
+    /// Versions of the headline with fewer words, longest first. They are tried before a server's name is cut.
+    pub(crate) brief_headlines: &'a [String],
     /// The name of the server that the headline is about.
     pub(crate) server: Option<&'a str>,
     /// The names of all peers in the meta group, which must stay distinct when they are shortened.
@@ -45,11 +47,18 @@ struct Form {
     /// How many unavailable streams the summary names. `None` omits the whole `Down: …` sentence.
     streams: Option<usize>,
     name_max: usize,
+    /// Whether `name_max` also applies to the first label of a peer's name.
+    cuts_peers: bool,
     has_peer_count: bool,
 }
 
 impl Form {
-    const FULL: Self = Self { streams: Some(STREAMS_NAMED_MAX), name_max: usize::MAX, has_peer_count: true };
+    const FULL: Self = Self {
+        streams: Some(STREAMS_NAMED_MAX),
+        name_max: usize::MAX,
+        cuts_peers: false,
+        has_peer_count: true,
+    };
 }
 
 impl SummaryParts<'_> {
@@ -61,16 +70,18 @@ impl SummaryParts<'_> {
         if fits(&parts) {
             return parts.0 + &parts.1;
         }
-        let names = ShortNames::of(self.group_peers);
+        let without_suffix = ShortNames::of(self.group_peers);
+        let labels = without_suffix.first_labels();
         let mentioned: Vec<&str> = self
             .group_peers
             .iter()
             .map(String::as_str)
             .filter(|name| self.headline.contains(*name))
             .collect();
-        for form in self.forms(mentioned.len()) {
+        for (headline, form) in self.forms(mentioned.len()) {
+            let names = if form.name_max == usize::MAX { &without_suffix } else { &labels };
             parts =
-                (self.head(self.short_headline(&names, &mentioned, form.name_max), form), self.rest(form));
+                (self.head(self.short_headline(headline, names, &mentioned, form), form), self.rest(form));
             if fits(&parts) {
                 return parts.0 + &parts.1;
             }
@@ -80,24 +91,30 @@ impl SummaryParts<'_> {
         clipped(&(head + "."), SUMMARY_MAX.saturating_sub(length(rest))) + rest
     }
 
-    /// Returns the levels of detail to try for the summary, longest first. Successive forms omit additional
-    /// stream names, then the middle of long names, then the peer count, and then the first stream's name.
-    fn forms(&self, peers_mentioned: usize) -> Vec<Form> {
-        let brief = |streams, name_max| Form { streams, name_max, has_peer_count: false };
+    /// Returns the headlines and levels of detail to try, longest first. Successive forms omit additional stream
+    /// names, the middle of other long names, the peer count, the first stream's name and words of the headline.
+    /// Only then are the peers' names cut.
+    fn forms(&self, peers_mentioned: usize) -> Vec<(&str, Form)> {
+        let brief = |streams, name_max| Form { streams, name_max, cuts_peers: false, has_peer_count: false };
         let mut forms: Vec<Form> = (1..=STREAMS_NAMED_MAX)
             .rev()
             .map(|streams| Form { streams: Some(streams), ..Form::FULL })
             .collect();
-        forms.push(Form { streams: Some(1), name_max: NAME_SHORT, has_peer_count: true });
+        forms.push(Form { has_peer_count: true, ..brief(Some(1), NAME_SHORT) });
         forms.extend([brief(Some(1), NAME_SHORT), brief(Some(0), NAME_SHORT)]);
-        if !self.places.is_empty() || (self.server.is_some() && peers_mentioned > 1) {
-            forms.extend(NAME_SHORTER.map(|name_max| brief(Some(0), name_max)));
-        }
-        // For a lost quorum, drop the stream count if necessary. The names of the missing servers matter
-        // more.
-        if self.server.is_none() && peers_mentioned > 0 {
-            forms.push(brief(None, NAME_SHORT));
-            forms.extend(NAME_SHORTER.map(|name_max| brief(None, name_max)));
+        // If the headline names further servers, as for a lost quorum, they matter more than the stream count.
+        let names_others = peers_mentioned > usize::from(self.server.is_some());
+        let briefest = brief((!names_others).then_some(0), NAME_SHORT);
+        let mut limits = vec![NAME_SHORT];
+        limits.extend(NAME_SHORTER.into_iter().filter(|_| names_others || !self.places.is_empty()));
+
+        let mut forms: Vec<_> =
+            forms.into_iter().chain([briefest]).map(|form| (self.headline, form)).collect();
+        forms.extend(self.brief_headlines.iter().map(|headline| (headline.as_str(), briefest)));
+        let headline = self.brief_headlines.last().map_or(self.headline, String::as_str);
+        for cuts_peers in [false, true] {
+            forms
+                .extend(limits.iter().map(|&name_max| (headline, Form { name_max, cuts_peers, ..briefest })));
         }
         forms
     }
@@ -112,14 +129,15 @@ impl SummaryParts<'_> {
         rest.fold(".".to_owned(), |text, part| format!("{text} {part}."))
     }
 
-    fn short_headline(&self, names: &ShortNames, peers: &[&str], name_max: usize) -> String {
+    fn short_headline(&self, headline: &str, names: &ShortNames, peers: &[&str], form: Form) -> String {
+        let Form { name_max, cuts_peers, .. } = form;
         let mut long: Vec<&str> = self.places.iter().map(String::as_str).collect();
         long.extend(self.server);
         long.extend_from_slice(peers);
-        long.retain(|name| length(names.get(name)) > name_max);
+        long.retain(|name| length(names.get(name)) > name_max && (cuts_peers || !peers.contains(name)));
         // Shorten the longest names first, because a server's name often contains its cluster's name.
         long.sort_by_key(|name| Reverse(names.get(name).len()));
-        long.into_iter().fold(names.apply(self.headline), |headline, name| {
+        long.into_iter().fold(names.apply(headline), |headline, name| {
             let short =
                 if peers.contains(&name) { names.fit(name, name_max) } else { elided(name, name_max) };
             headline.replace(names.get(name), &short)

@@ -269,7 +269,14 @@ impl Notification {
         last: Stamp,
         now: Stamp,
     ) -> Self {
-        let mut notification = Self::about_quiet(gap, State::Firing, &cause.headline(host), last, now);
+        let mut notification = Self::about_quiet(
+            gap,
+            State::Firing,
+            &cause.headline(host),
+            &cause.brief_headlines(host),
+            last,
+            now,
+        );
         if let Some(rejection) = cause.rejection() {
             notification.body = with_field(&notification.body, "credentials_rejected", rejection.as_str());
             notification.annotations.insert("description".into(), rejection.advice().to_owned());
@@ -314,14 +321,14 @@ impl Notification {
 
     /// Creates the resolution of `MetawatchQuiet`.
     pub(super) fn of_heartbeats_resumed(gap: HeartbeatGap, now: Stamp) -> Self {
-        Self::about_quiet(gap, State::Resolved, "heartbeats from metawatch have resumed", now, now)
+        Self::about_quiet(gap, State::Resolved, "heartbeats from metawatch have resumed", &[], now, now)
     }
 
     /// Creates the resolution of `MetawatchQuiet` for a system that was probably renamed or removed.
     pub(super) fn of_gone(gap: HeartbeatGap, last: Stamp, now: Stamp) -> Self {
         let lasted = human_duration(now.since(last));
         let summary = format!("no heartbeats for {lasted}. This system was probably renamed or removed");
-        Self::about_quiet(gap, State::Resolved, &summary, now, now)
+        Self::about_quiet(gap, State::Resolved, &summary, &[], now, now)
     }
 
     /// Creates a test alert. It looks like a critical alert about a peer, so that an Alertmanager sends it to
@@ -348,9 +355,17 @@ impl Notification {
         self.annotations.get("summary").map_or("", String::as_str)
     }
 
-    fn about_quiet(gap: HeartbeatGap, state: State, headline: &str, since: Stamp, now: Stamp) -> Self {
+    fn about_quiet(
+        gap: HeartbeatGap,
+        state: State,
+        headline: &str,
+        brief_headlines: &[String],
+        since: Stamp,
+        now: Stamp,
+    ) -> Self {
         let HeartbeatGap { system, name, after_ms } = gap;
-        let summary = &SummaryParts { system: &name, headline, ..SummaryParts::default() }.line();
+        let summary =
+            &SummaryParts { system: &name, headline, brief_headlines, ..SummaryParts::default() }.line();
         let incident = format!("quiet.{}", system.as_deref().unwrap_or_default());
         let id = format!("{incident}.{}.{after_ms}", state.as_str());
         let document = QuietDocument {

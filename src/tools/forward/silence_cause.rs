@@ -1,11 +1,11 @@
 //! The causes of `MetawatchQuiet`: the forwarder has no connection, no watcher is running, or the watcher
 //! sees no meta group peer (it is *blind*).
 
-use crate::base::name::elided;
+use crate::base::name::first_label;
 use crate::base::rejection::Rejection;
 use crate::publish::event::Heartbeat;
 
-/// The longest host name in a headline, which leaves room for the rest of the sentence.
+/// A longer host name is reduced to its first label, to leave room for the rest of the headline.
 const HOST_MAX: usize = 32;
 
 /// The state of the connection to NATS.
@@ -61,12 +61,26 @@ impl SilenceCause {
         }
     }
 
+    /// Returns shorter versions of [`Self::headline`], which keep the first label of `host` whole.
+    pub(super) fn brief_headlines(self, host: &str) -> Vec<String> {
+        let host = first_label(host);
+        let briefest =
+            match self.rejection().filter(|_| matches!(self, Self::NoHeartbeats(_)) && !host.is_empty()) {
+                Some(Rejection::ByAll) => Some(format!("monitoring is down. Credentials rejected on {host}")),
+                Some(Rejection::BySome) => {
+                    Some(format!("credentials rejected on {host}, and some servers are unreachable"))
+                }
+                None => None,
+            };
+        [self.headline(host)].into_iter().chain(briefest).collect()
+    }
+
     /// Returns the alert's headline. `host` is the forwarder's host name, or empty if unknown.
     pub(crate) fn headline(self, host: &str) -> String {
         let forwarder = if host.is_empty() {
             "the forwarder".to_owned()
         } else {
-            format!("the forwarder on {}", elided(host, HOST_MAX))
+            format!("the forwarder on {}", if host.len() > HOST_MAX { first_label(host) } else { host })
         };
         let rejected = |rejection: Rejection, client: &str| match rejection {
             Rejection::ByAll => format!("monitoring is down. {}", rejection.headline(client)),

@@ -371,3 +371,22 @@ fn alert_reopens_after_forged_resolution() {
         "receivers drop a key that they know"
     );
 }
+
+#[test]
+fn page_about_rejected_credentials_keeps_the_hosts_first_label() {
+    use crate::base::rejection::Rejection;
+    use crate::tools::forward::notification::{HeartbeatGap, Notification};
+    use crate::tools::forward::silence_cause::{ConnectionStatus, SilenceCause};
+
+    for (rejection, system) in
+        Rejection::ALL.into_iter().flat_map(|it| [(it, "prod"), (it, "production-europe-west")])
+    {
+        let gap = HeartbeatGap { system: None, name: system.into(), after_ms: 0 };
+        let (cause, now) =
+            (SilenceCause::NoHeartbeats(ConnectionStatus::Rejected(rejection)), Stamp::new(0, 0));
+        let page = Notification::of_quiet(gap, cause, "nats-prod-euw1-02.internal.example.com", now, now);
+        let summary = page.summary();
+        assert!(summary.contains("nats-prod-euw1-02") && !summary.contains('…'), "{summary}");
+        assert_eq!(summary.contains("unreachable"), rejection == Rejection::BySome, "{summary}");
+    }
+}

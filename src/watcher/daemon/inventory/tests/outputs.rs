@@ -168,3 +168,15 @@ fn outputs_agree_for_every_check() {
     }
     assert_eq!(checks, CHECKS.iter().map(|check| check.code.to_owned()).collect());
 }
+
+#[test]
+fn down_line_counts_the_streams_that_it_does_not_name() {
+    let streams = ["A", "B", "C", "D", "E", "F", "G", "H", "I"].map(|name| (name, &[3][..]));
+    let mut watcher = Watcher::new(FakeCluster::new(3, &streams));
+    watcher.run(3);
+    watcher.cluster.dead.insert(3);
+    watcher.run(5);
+    let gathered = watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
+    let notes: Vec<String> = AssetOverview::of(&watcher.pipeline.run_epoch(&gathered)).notes(None).collect();
+    assert!(notes.iter().any(|it| it.starts_with("down: ") && it.ends_with("/E and 4 more")), "{notes:?}");
+}
