@@ -713,6 +713,7 @@ class Recipe:
     # The servers that everybody's `routes` name at first.
     routes: tuple[str, ...] = ALL
     has_operator: bool = False
+    domain: str = ""
 
 
 RECIPES = {

@@ -20,7 +20,7 @@ listen: "{host}:{port}"
 pid_file: "{folder}/{name}.pid"
 lame_duck_grace_period: 1s
 lame_duck_duration: 30s
-jetstream {{ store_dir: "{folder}/{name}", max_memory_store: 256M, max_file_store: 1G }}
+jetstream {{ store_dir: "{folder}/{name}", max_memory_store: 256M, max_file_store: 1G{domain} }}
 {cluster}
 {accounts}
 """
@@ -62,8 +62,11 @@ def free_port() -> int:
 class Servers:
     """s1 to s3 form the cluster. s4 and s5 can join it."""
 
-    def __init__(self, binary: Path, folder: Path, routes: tuple[str, ...]) -> None:
-        self.binary, self.folder, self.routes = binary, folder, routes
+    def __init__(
+        self, binary: Path, folder: Path, routes: tuple[str, ...], domain: str = "", hub: "Servers | None" = None
+    ) -> None:
+        self.binary, self.folder, self.routes, self.domain, self.hub = binary, folder, routes, domain, hub
+        self.leaf_port = free_port()
         self.ports = {name: (free_port(), free_port()) for name in ("s1", "s2", "s3", "s4", "s5")}
         self.urls = [f"nats://{HOST}:{port}" for port, _ in self.ports.values()]
         self.processes: dict[str, asyncio.subprocess.Process] = {}
@@ -91,7 +94,15 @@ class Servers:
         return CONFIGURATION.format(
             name=name, server_name=server_name, folder=self.folder, host=HOST, port=port, cluster=cluster,
             accounts=self.accounts.replace("./jwt", str(self.resolver(name))),
-        )
+            domain=self.domain and f", domain: {self.domain}",
+        ) + self.leaf_nodes(name)
+
+    def leaf_nodes(self, name: str) -> str:
+        """A leaf domain shares the system account through the hub's s1."""
+        if self.hub:
+            url = f"nats://admin:admin@{HOST}:{self.hub.leaf_port}"
+            return f'leafnodes {{ remotes: [ {{ url: "{url}", account: SYS }} ] }}'
+        return f'leafnodes {{ listen: "{HOST}:{self.leaf_port}" }}' if self.domain and name == "s1" else ""
 
     async def start_alone(self, name: str) -> str:
         """Starts a server outside the cluster, and returns its address."""
@@ -103,10 +114,10 @@ class Servers:
 
     def configure(self, name: str, server_name: str | None = None) -> Path:
         routes = ", ".join(f'"nats://{HOST}:{self.ports[other][1]}"' for other in self.routes)
-        route = self.ports[name][1]
+        route, cluster = self.ports[name][1], "edge" if self.hub else "trial"
         file = self.folder / f"{name}.conf"
         file.write_text(
-            self.configuration(name, server_name or name, f'cluster {{ name: trial, listen: "{HOST}:{route}", '
+            self.configuration(name, server_name or name, f'cluster {{ name: {cluster}, listen: "{HOST}:{route}", '
                                f'advertise: "{HOST}:{route}", routes: [{routes}] }}')
         )
         return file

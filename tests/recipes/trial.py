@@ -16,11 +16,13 @@ from pathlib import Path
 from typing import Any
 
 from application import Application, Stream, connect
+from domains import DOMAIN_RECIPES
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 from recipes import RECIPES, Operator, Recipe
 from servers import Failed, Servers
 
+ALL_RECIPES = RECIPES | DOMAIN_RECIPES
 # How Go writes a time that is not set.
 ZERO_TIME = "0001-01-01T00:00:00Z"
 
@@ -142,10 +144,11 @@ async def attempt_and_stop(servers: Servers, recipe: Recipe) -> tuple[bool, list
 
 def trial(binary: Path, name: str) -> bool:
     version = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout.split()[-1]
-    if tuple(int(part) for part in re.findall(r"\d+", version)[:2]) < RECIPES[name].since:
+    recipe = ALL_RECIPES[name]
+    if tuple(int(part) for part in re.findall(r"\d+", version)[:2]) < recipe.since:
         return True
-    servers = Servers(binary, Path(tempfile.mkdtemp(prefix=f"recipe-{name}-")), RECIPES[name].routes)
-    passed, lines = asyncio.run(attempt_and_stop(servers, RECIPES[name]))
+    servers = Servers(binary, Path(tempfile.mkdtemp(prefix=f"recipe-{name}-")), recipe.routes, recipe.domain)
+    passed, lines = asyncio.run(attempt_and_stop(servers, recipe))
     verdict = "ok" if passed else f"FAILED, see {servers.folder}"
     print("\n  ".join([f"{name} on {version}: {verdict}", *lines]), flush=True)
     if passed:
@@ -156,9 +159,9 @@ def trial(binary: Path, name: str) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("servers", nargs="+", type=Path, metavar="NATS_SERVER", help="a nats-server program")
-    parser.add_argument("--recipe", action="append", choices=RECIPES, help="only this one; can be repeated")
+    parser.add_argument("--recipe", action="append", choices=ALL_RECIPES, help="only this one; can be repeated")
     arguments = parser.parse_args()
-    names = arguments.recipe or RECIPES
+    names = arguments.recipe or ALL_RECIPES
     results = [trial(binary.resolve(), name) for name in names for binary in arguments.servers]
     return 0 if all(results) else 1
 
