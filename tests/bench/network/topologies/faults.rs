@@ -120,7 +120,7 @@ async fn drop_link(system: &System<'_>, lasts: Duration) -> io::Result<Expected>
     system.partition(&hosts).await?;
     Ok(if lasts > PAGE_WITHIN && site.peers() > 0 {
         Expected::Pages(vec![down])
-    } else if site.link == Link::LeafDomain {
+    } else if site.link == Link::LeafDomain || site.peers() == 0 {
         Expected::NoPage
     } else {
         // A page is allowed but not required, because peers may briefly go offline or become unreachable for

@@ -108,11 +108,11 @@ impl Topology {
         format!("{}{number}", site.name)
     }
 
-    /// Returns the hosts that run a watcher.
+    /// Returns the hosts that run a watcher, as in the table in `docs/install.md`.
     pub(super) fn watchers(&self) -> Vec<usize> {
         self.sites
             .iter()
-            .filter(|site| site.link != LeafDomain)
+            .filter(|site| site.link == Root || (site.link != LeafDomain && site.jetstream > 0))
             .flat_map(|site| self.hosts_in(site))
             .collect()
     }
