@@ -26,6 +26,8 @@ pub(super) struct Page {
     pub(super) check: String,
     pub(super) peer: String,
     pub(super) summary: String,
+    /// The summaries of further alerts under the same key, which join the open incident without a new page.
+    pub(super) later_entries: Vec<String>,
 }
 
 struct Received {
@@ -183,9 +185,19 @@ impl Received {
     fn fire(&mut self, key: (&'static str, String), is_critical: bool, words: [&Value; 3]) {
         let (pager, [check, peer, summary]) = (key.0, words.map(text));
         if self.open.get(&key).map(|page| page.is_critical) < Some(is_critical) {
-            let page = Page { at: Instant::now(), pager, is_critical, check, peer, summary };
+            let page = Page {
+                at: Instant::now(),
+                pager,
+                is_critical,
+                check,
+                peer,
+                summary,
+                later_entries: Vec::new(),
+            };
             self.open.insert(key, page.clone());
             self.pages.push(page);
+        } else if let Some(page) = self.open.get_mut(&key) {
+            page.later_entries.push(summary);
         }
     }
 }

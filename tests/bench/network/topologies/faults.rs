@@ -133,8 +133,9 @@ async fn freeze(system: &System<'_>) -> io::Result<Outage> {
     let (topology, host) = (system.topology, system.link_carrier().await?);
     system.signal(Program::Server, host, "STOP").await?;
     let began = Instant::now();
-    let mut down =
-        Vec::from_iter(topology.peers_in(topology.root()).contains(&host).then_some(Down::Peer(host)));
+    let is_extended = topology.sites.iter().any(|site| site.link == Link::ExtendingLeaf);
+    let peer = if is_extended { Down::HubPeer(host) } else { Down::Peer(host) };
+    let mut down = Vec::from_iter(topology.peers_in(topology.root()).contains(&host).then_some(peer));
     // A leaf domain is unreachable until its servers fail over from the frozen server, so check whether they
     // have.
     sleep(PAGE_WITHIN - Duration::from_secs(3)).await;

@@ -24,6 +24,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) enum Down {
     /// The peer on this host.
     Peer(usize),
+    /// A frozen hub server that cuts off leaf nodes in its meta group. Both sides report the lost quorum under
+    /// one key, and only the hub can name the server, so a later entry in an open incident counts too.
+    HubPeer(usize),
     /// A whole site. Pages that name each of its peers are accepted too.
     Site(&'static Site),
     /// All the servers whose addresses metawatch knows are down. This is the only case in which
@@ -34,7 +37,7 @@ pub(super) enum Down {
 impl Down {
     fn name(&self, topology: &Topology) -> String {
         match self {
-            Self::Peer(host) => topology.server_name(*host),
+            Self::Peer(host) | Self::HubPeer(host) => topology.server_name(*host),
             Self::Site(site) => site.name.to_owned(),
             Self::AllKnownServers => topology.root().name.to_owned(),
         }
@@ -42,10 +45,11 @@ impl Down {
 
     fn is_named_by(&self, pages: &[Page], topology: &Topology) -> bool {
         let name = self.name(topology);
-        let mut words = pages.iter().flat_map(|page| page.summary.split(|it: char| !it.is_alphanumeric()));
-        words.any(|word| word == name)
+        let has_name = |text: &String| text.split(|it: char| !it.is_alphanumeric()).any(|word| word == name);
+        pages.iter().any(|page| has_name(&page.summary))
             || match self {
                 Self::Peer(_) => false,
+                Self::HubPeer(_) => pages.iter().flat_map(|page| &page.later_entries).any(has_name),
                 Self::Site(site) => topology
                     .peers_in(site)
                     .into_iter()
