@@ -142,14 +142,30 @@ impl Pipeline {
             system_name: self.system.name().map(str::to_owned),
             planned_grace: self.planned_grace,
         };
-        // When a leader without a quorum steps down, META_006 has no verdict until an election could have ended.
-        // Keep explaining its open alert meanwhile. The alerts are already updated, so this affects only reports.
-        let is_firing = |it: &Finding| {
-            self.alert_table.get(&Identity::of(it)).is_some_and(|it| it.state == State::Firing)
-        };
-        self.conclude_if(&mut result, Duration::ZERO, is_firing);
-        self.check_results = Arc::clone(&result.check_results);
+        self.explain_open_quorum_alerts(&mut result);
         result
+    }
+
+    /// When a leader without a quorum steps down, META_006 has no verdict until an election could have ended, so
+    /// this keeps explaining its open alert. The alerts are already updated, and only reports are affected.
+    fn explain_open_quorum_alerts(&mut self, result: &mut EpochResult) {
+        let firing = self
+            .alert_table
+            .active()
+            .filter(|it| it.identity.check == code::META_006 && it.state == State::Firing);
+        let groups = firing.filter_map(|alert| result.step.view.group(&alert.identity.group));
+        // A flapping alert stays open after a recovery, and one missed poll doesn't prove another outage.
+        let is_still_lost = |group: &&view::GroupView| {
+            let impact = check::impact(group, &result.step.findings);
+            impact
+                .online
+                .or(impact.last_online)
+                .zip(group.quorum)
+                .is_none_or(|(online, quorum)| online < quorum)
+        };
+        let lost: BTreeSet<Name> = groups.filter(is_still_lost).map(|group| group.key.clone()).collect();
+        self.conclude_if(result, Duration::ZERO, |finding| lost.contains(&finding.group));
+        self.check_results = Arc::clone(&result.check_results);
     }
 
     /// Processes one poll: replies → view → findings → alerts → events. Every stage uses the end of the poll
