@@ -14,6 +14,7 @@ use std::time::Duration;
 use super::held::LATE_WAIT;
 use super::notification::Notification;
 use super::systems::evidence::{AlertSubject, VERDICT_WAIT, count_listed, has_peer_without_verdict};
+use super::webhook::LANE_MAX;
 use super::{Forward, OpenIncident};
 use crate::base::code;
 use crate::base::stamp::Stamp;
@@ -32,6 +33,9 @@ pub(super) struct DeferredResolution {
     /// incident's previous state. They are released together with the resolution, because they would page if
     /// they were sent alone.
     earlier: Vec<(Notification, Option<State>)>,
+    /// The incident's later notifications that don't page, such as another watcher's resolution. They wait
+    /// too, because they would close the page.
+    later: Vec<(Notification, Option<State>)>,
     /// How long the resolution has waited, counting only time in which fresh heartbeats confirmed it.
     waited: Duration,
 }
@@ -63,6 +67,16 @@ impl Forward {
         before: Option<State>,
         now: Stamp,
     ) -> Vec<Line> {
+        let pages_again = notification.state == State::Firing && notification.identity.is_page();
+        if !pages_again
+            && let Some(DeferredResolution { later, .. }) =
+                self.deferred_resolutions.get_mut(&notification.incident)
+        {
+            self.revision += 1;
+            later.extend(earlier.into_iter().chain([(notification, before)]));
+            later.drain(..later.len().saturating_sub(LANE_MAX));
+            return Vec::new();
+        }
         let mut lines = self.send_deferred_resolution(&notification.incident, now);
         // Defer a critical alert's resolution even if we never paged for it, because another forwarder may
         // have.
@@ -74,7 +88,12 @@ impl Forward {
             self.revision += 1;
             self.deferred_resolutions.insert(
                 notification.incident.clone(),
-                DeferredResolution { resolution: notification, earlier, waited: Duration::ZERO },
+                DeferredResolution {
+                    resolution: notification,
+                    earlier,
+                    later: Vec::new(),
+                    waited: Duration::ZERO,
+                },
             );
         } else {
             lines.extend(self.fan_out_after(earlier, notification, before, now));
@@ -166,11 +185,16 @@ impl Forward {
     }
 
     pub(super) fn send_deferred_resolution(&mut self, incident: &str, now: Stamp) -> Vec<Line> {
-        let Some(DeferredResolution { resolution, earlier, .. }) = self.deferred_resolutions.remove(incident)
+        let Some(DeferredResolution { resolution, earlier, later, .. }) =
+            self.deferred_resolutions.remove(incident)
         else {
             return Vec::new();
         };
-        self.fan_out_after(earlier, resolution, Some(State::Firing), now)
+        let mut lines = self.fan_out_after(earlier, resolution, Some(State::Firing), now);
+        lines.extend(
+            later.into_iter().flat_map(|(notification, before)| self.fan_out(notification, before, now)),
+        );
+        lines
     }
 
     fn is_due(&self, deferred: &DeferredResolution, heartbeat: Option<&Heartbeat>, now: Stamp) -> bool {

@@ -120,6 +120,29 @@ fn lost_quorum_resolves_only_after_offline_peers_have_paged() {
     }
 }
 
+/// While a partition heals, two watchers can each resolve the incident, or one can briefly lose sight of the
+/// new leader.
+#[test]
+fn later_events_do_not_release_deferred_quorum_resolution() {
+    let warning = |seq, state| AlertEvent { severity: Severity::Warning, ..quorum("q", seq, state) };
+    let resolved_twice = vec![quorum("q", 3, State::Resolved)];
+    let suspected_again = vec![warning(3, State::Suspected), warning(4, State::Resolved)];
+    for later in [resolved_twice, suspected_again] {
+        let mut harness = with_audiences();
+        harness.publish(&quorum("q", 1, State::Firing));
+        harness.folded("a", 1, State::Firing);
+        harness.publish(&quorum("q", 2, State::Resolved));
+        later.iter().for_each(|event| harness.publish(event));
+        (0..5).for_each(|_| harness.beat("alerting", &[&event("a", 1, State::Firing)], &["a"]));
+        assert_eq!(harness.at_pagerduty(), (vec!["metawatch.quorum.sys.default".to_owned()], false));
+        harness.publish(&event("a", 2, State::Firing));
+        assert_eq!(harness.at_pagerduty(), (vec!["metawatch.a".to_owned()], false));
+        let mut expected = vec!["q.1", "a.1", "a.2", "q.2"];
+        expected.extend(later.iter().map(|event| event.id.as_str()));
+        assert_eq!(harness.keys_at(0), expected);
+    }
+}
+
 #[test]
 fn missing_heartbeat_alert_stays_open_until_watcher_has_verdict() {
     for is_healthy in [true, false] {

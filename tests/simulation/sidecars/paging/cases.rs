@@ -1,9 +1,12 @@
 //! Overlapping faults that have lost a page, or left one open, on real servers.
 
+use super::check_promises;
 use super::counts::Counts;
 use super::faults::{Fault, StateFile, TimedFault, isolate};
 use super::receivers::Receiver;
 use super::site::{Setup, Site};
+use crate::simulation::seeds;
+use crate::support::Random;
 
 #[track_caller]
 fn assert_promises_kept(seed: u64, hosts: usize, faults: impl IntoIterator<Item = TimedFault>) -> Counts {
@@ -75,6 +78,22 @@ fn quorum_page_resolves_after_host_replacement() {
 fn offline_peers_page_before_quorum_resolves() {
     let frozen = [(2, 35_000), (3, 65_000), (4, 65_000)];
     assert_promises_kept(5, 5, frozen.map(|(host, to)| Fault::HostFreezes(host).during(0, to)));
+}
+
+/// A frozen server carries the gateways of a 3 + 2 supercluster, and they reconnect one by one. In the two fixed
+/// seeds, a watcher that can't reach the new leader yet suspects the quorum again.
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn quorum_page_lasts_until_frozen_gateway_server_pages() {
+    let story = |seed| {
+        let mut random = Random::new(seed);
+        let links = [(1, 3), (1, 4), (2, 3), (2, 4)].map(|(east, west)| {
+            Fault::Partition(east, west).during(0, 33_000 + 100 * random.below(220) as i64)
+        });
+        let faults = links.into_iter().chain([Fault::ServerFreezes(0).during(0, 80_000)]);
+        (Setup::new(seed, 5, 15), vec![faults.collect()])
+    };
+    check_promises([52, 95].into_iter().chain(seeds(1, 2)).map(story), &[]);
 }
 
 #[test]
