@@ -82,8 +82,7 @@ async fn fetch_history(
     let (subject, body) = request(prefix, query);
     let mut why = String::new();
     for _ in 0..ATTEMPTS {
-        let query =
-            WatcherQuery { timeout: config.timeout, ..WatcherQuery::new(subject.clone(), body.clone()) };
+        let query = WatcherQuery::for_large_reply(subject.clone(), body.clone(), config.timeout);
         why = match query.send(&connection.failover_handle(), Some).await {
             Ok(reply) => match serde_json::from_slice(&reply.payload) {
                 Ok(reply) => return Ok(reply),

@@ -16,6 +16,9 @@ use crate::observe::view::ClusterView;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to resend an unanswered query.
 const REPEAT: Duration = Duration::from_millis(250);
+/// How often to resend a query with a large reply. That reply needs several round trips on a new connection,
+/// and replies to the copies would delay the next query.
+const REPEAT_LARGE: Duration = Duration::from_millis(750);
 /// How many copies of a query to send each time. NATS delivers each copy to one random watcher, and keeps
 /// choosing those on a dead host until its routes time out. If two of three hosts are dead, all 19 copies miss
 /// in one query of 2,000. The first repeat is small, because a distant watcher gets it too.
@@ -59,17 +62,25 @@ pub(in crate::shell) async fn query_watcher<T: DeserializeOwned>(
 
 /// A request that any one watcher can answer.
 pub(in crate::shell) struct WatcherQuery {
-    pub(in crate::shell) subject: String,
-    pub(in crate::shell) body: Bytes,
-    /// Where the replies go; `None` for a new inbox of the client. Don't reuse one, because several copies of
-    /// the request may be answered.
-    pub(in crate::shell) inbox: Option<String>,
-    pub(in crate::shell) timeout: Duration,
+    subject: String,
+    body: Bytes,
+    inbox: Option<String>,
+    repeat: Duration,
+    timeout: Duration,
 }
 
 impl WatcherQuery {
-    pub(in crate::shell) fn new(subject: String, body: Bytes) -> Self {
-        Self { subject, body, inbox: None, timeout: TIMEOUT }
+    fn new(subject: String, body: Bytes) -> Self {
+        Self { subject, body, inbox: None, repeat: REPEAT, timeout: TIMEOUT }
+    }
+
+    pub(in crate::shell) fn for_large_reply(subject: String, body: Bytes, timeout: Duration) -> Self {
+        Self { repeat: REPEAT_LARGE, timeout, ..Self::new(subject, body) }
+    }
+
+    /// Sets the reply subject. Don't reuse one, because several copies of the request may be answered.
+    pub(in crate::shell) fn with_inbox(self, inbox: String) -> Self {
+        Self { inbox: Some(inbox), ..self }
     }
 
     /// Returns the first reply that `decode` accepts.
@@ -78,12 +89,12 @@ impl WatcherQuery {
         link: &FailoverHandle,
         mut decode: impl FnMut(Message) -> Option<T>,
     ) -> Result<T, NoResponse> {
-        let Self { subject, body, inbox, timeout } = self;
+        let Self { subject, body, inbox, repeat, timeout } = self;
         let (client, mut denials) = (&link.client, link.denials());
         let inbox = inbox.unwrap_or_else(|| client.new_inbox());
         let requesting = async {
             let mut replies = client.subscribe(inbox.clone()).await.map_err(|_| NoResponse::TimedOut)?;
-            let (mut repeat, mut copies) = (interval(REPEAT), COPIES.into_iter());
+            let (mut repeat, mut copies) = (interval(repeat), COPIES.into_iter());
             loop {
                 tokio::select! {
                     biased;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::time::sleep;
@@ -39,4 +40,20 @@ async fn commands_reach_the_only_surviving_watcher() {
     watchers["beside-s1"].signal("STOP").unwrap();
     let (_, impact) = run_json(&url, ADMIN, "impact").await;
     assert!(impact["unchecked"].to_string().contains("no watcher"), "{impact:#}");
+}
+
+/// A distant watcher looks like a dead one at first, but it answers every copy of a request with a whole chunk.
+#[tokio::test]
+async fn slow_watcher_gets_few_inventory_requests() {
+    let cluster = three().await;
+    let url = cluster.url("s1");
+    let client = connect(&url, "admin").await;
+    let subject = "metawatch.watcher.inventory";
+    let requests = client.subscribe(subject).await.unwrap();
+    client.request("$SYS.REQ.SERVER.PING", "".into()).await.unwrap();
+    run_json(&url, ADMIN, "impact").await;
+
+    client.publish(subject, "end".into()).await.unwrap();
+    let copies = requests.take_while(|request| std::future::ready(request.payload != "end")).count().await;
+    assert!((1..=3).contains(&copies), "{copies} requests");
 }

@@ -10,6 +10,7 @@
 //! (measured on 2.15.1).
 
 use std::io::{BufReader, Read};
+use std::time::Duration;
 
 use async_nats::Client;
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use futures_util::StreamExt;
 use tokio::sync::watch;
 
 use crate::observe::inventory::Inventories;
-use crate::shell::nats::ask_watcher::{NoResponse, WatcherQuery};
+use crate::shell::nats::ask_watcher::WatcherQuery;
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::request::run_blocking;
 
@@ -27,9 +28,12 @@ use crate::shell::nats::request::run_blocking;
 const PAGE_MAX: usize = 64 << 10;
 /// The maximum size of a transferred inventory in bytes, both before and after decompression.
 const BYTES_MAX: usize = 64 << 20;
-/// How many times to attempt the transfer while a server is down, because only a watcher knows that server's
-/// streams.
-const TRIES: usize = 3;
+/// How long to wait for each chunk while all servers respond.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for each chunk while a server is down, because only a watcher knows that server's streams.
+const OUTAGE_PAGE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How many times to attempt the transfer while a server is down, in case the checksum fails.
+const OUTAGE_TRIES: usize = 3;
 
 fn subject(prefix: &str) -> String {
     format!("{prefix}.watcher.inventory")
@@ -66,8 +70,9 @@ fn pack(inventories: &Inventories) -> std::io::Result<Vec<u8>> {
 
 /// Returns the inventories of any one watcher, or `None` if no watcher responds.
 pub(super) async fn fetch(link: &FailoverHandle, prefix: &str, has_failed: bool) -> Option<Inventories> {
-    for _ in 0..if has_failed { TRIES } else { 1 } {
-        let packed = pages(link, prefix).await?;
+    let (tries, timeout) = if has_failed { (OUTAGE_TRIES, OUTAGE_PAGE_TIMEOUT) } else { (1, PAGE_TIMEOUT) };
+    for _ in 0..tries {
+        let packed = pages(link, prefix, timeout).await?;
         let json = GzDecoder::new(&*packed).take(BYTES_MAX as u64);
         if let Ok(inventories) = serde_json::from_reader(BufReader::new(json)) {
             return Some(inventories);
@@ -76,19 +81,17 @@ pub(super) async fn fetch(link: &FailoverHandle, prefix: &str, has_failed: bool)
     None
 }
 
-/// Downloads a watcher's gzipped inventory chunk by chunk. The data is truncated if a chunk times out.
-/// Returns `None` if no watcher is running, or we may not query one.
-async fn pages(link: &FailoverHandle, prefix: &str) -> Option<Vec<u8>> {
+/// Downloads a watcher's gzipped inventory chunk by chunk. Returns `None` if a chunk doesn't arrive.
+async fn pages(link: &FailoverHandle, prefix: &str, timeout: Duration) -> Option<Vec<u8>> {
     let mut packed = Vec::new();
     while packed.len() < BYTES_MAX {
-        let inbox = Some(format!("{}-{}", subject(prefix), link.client.new_inbox().rsplit('.').next()?));
-        let query =
-            WatcherQuery { inbox, ..WatcherQuery::new(subject(prefix), packed.len().to_string().into()) };
-        match query.send(link, |reply| Some(reply.payload)).await {
-            Ok(page) if !page.is_empty() => packed.extend_from_slice(&page),
-            Ok(_) | Err(NoResponse::TimedOut) => break,
-            Err(NoResponse::NoWatcher | NoResponse::NoPermission) => return None,
+        let inbox = format!("{}-{}", subject(prefix), link.client.new_inbox().rsplit('.').next()?);
+        let query = WatcherQuery::for_large_reply(subject(prefix), packed.len().to_string().into(), timeout);
+        let page = query.with_inbox(inbox).send(link, |reply| Some(reply.payload)).await.ok()?;
+        if page.is_empty() {
+            break;
         }
+        packed.extend_from_slice(&page);
     }
     Some(packed)
 }
