@@ -154,16 +154,8 @@ impl Pipeline {
             .active()
             .filter(|it| it.identity.check == code::META_006 && it.state == State::Firing);
         let groups = firing.filter_map(|alert| result.step.view.group(&alert.identity.group));
-        // A flapping alert stays open after a recovery, and one missed poll doesn't prove another outage.
-        let is_still_lost = |group: &&view::GroupView| {
-            let impact = check::impact(group, &result.step.findings);
-            impact
-                .online
-                .or(impact.last_online)
-                .zip(group.quorum)
-                .is_none_or(|(online, quorum)| online < quorum)
-        };
-        let lost: BTreeSet<Name> = groups.filter(is_still_lost).map(|group| group.key.clone()).collect();
+        let lost = groups.filter(|group| check::is_quorum_still_lost(group, &result.step.findings));
+        let lost: BTreeSet<Name> = lost.map(|group| group.key.clone()).collect();
         self.conclude_if(result, Duration::ZERO, |finding| lost.contains(&finding.group));
         self.check_results = Arc::clone(&result.check_results);
     }

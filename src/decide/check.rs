@@ -61,7 +61,7 @@ pub use cause::{Cause, CauseKind};
 pub(crate) use check_result::{CheckResult, CheckResults, PlannedStop};
 pub use finding::{Finding, Measure, Problem, Unit};
 pub(crate) use headline::offline;
-pub(crate) use meta_006::conclude_early;
+pub(crate) use meta_006::{conclude_early, is_quorum_still_lost};
 pub(crate) use meta_107::broken_assets;
 pub(crate) use probable_cause::ProbableCause;
 pub(crate) use site::Site;

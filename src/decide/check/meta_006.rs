@@ -228,6 +228,13 @@ pub(crate) fn conclude_early(
     Some(check_result.since(Some(streak.since)))
 }
 
+/// Whether a group with an open META_006 alert has not been seen to recover. A flapping alert stays open after a
+/// recovery, and one missed poll doesn't prove another outage.
+pub(crate) fn is_quorum_still_lost(group: &GroupView, findings: &[Finding]) -> bool {
+    let impact = super::impact(group, findings);
+    impact.online.or(impact.last_online).zip(group.quorum).is_none_or(|(online, quorum)| online < quorum)
+}
+
 /// Whether the group reaches its quorum only by counting stale peers: silent ones that the leader has no
 /// route to or has not heard from recently. The leader lists such peers as `current` for 10 s, so they don't
 /// prove that a lost quorum is back.
