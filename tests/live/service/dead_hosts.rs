@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use async_nats::Request;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use serde_json::json;
@@ -13,6 +14,8 @@ use crate::fixtures::commands::{ADMIN, connect, eventually, run_json};
 use crate::fixtures::sidecars::{active_watcher, beside_each};
 use crate::fixtures::three;
 
+const INVENTORY: &str = "metawatch.watcher.inventory";
+
 #[tokio::test]
 async fn commands_reach_the_only_surviving_watcher() {
     let mut cluster = three().await;
@@ -22,6 +25,9 @@ async fn commands_reach_the_only_surviving_watcher() {
     active_watcher(&mut watch, 3).await;
     let inventory = cluster.dir().join("beside-s1.state.inventory");
     eventually(async || (inventory.exists(), json!("no inventory"))).await;
+    let client = connect(&url, "admin").await;
+    let request = Request::new().payload("0".into()).inbox(format!("{INVENTORY}-test"));
+    let first_chunk = client.send_request(INVENTORY, request).await.unwrap().payload;
     for host in ["s2", "s3"] {
         cluster.freeze(host).unwrap();
         watchers[&format!("beside-{host}")].signal("STOP").unwrap();
@@ -40,6 +46,18 @@ async fn commands_reach_the_only_surviving_watcher() {
     watchers["beside-s1"].signal("STOP").unwrap();
     let (_, impact) = run_json(&url, ADMIN, "impact").await;
     assert!(impact["unchecked"].to_string().contains("no watcher"), "{impact:#}");
+
+    // Only the request for the empty last chunk goes to a dead host.
+    let mut requests = client.subscribe(INVENTORY).await.unwrap();
+    tokio::spawn(async move {
+        while let Some(request) = requests.next().await {
+            if request.payload == "0" {
+                client.publish(request.reply.unwrap(), first_chunk.clone()).await.unwrap();
+            }
+        }
+    });
+    let (_, impact) = run_json(&url, ADMIN, "impact").await;
+    assert!(impact["streams"]["unavailable"].as_u64() > Some(0), "{impact:#}");
 }
 
 /// A distant watcher looks like a dead one at first, but it answers every copy of a request with a whole chunk.
@@ -48,12 +66,11 @@ async fn slow_watcher_gets_few_inventory_requests() {
     let cluster = three().await;
     let url = cluster.url("s1");
     let client = connect(&url, "admin").await;
-    let subject = "metawatch.watcher.inventory";
-    let requests = client.subscribe(subject).await.unwrap();
+    let requests = client.subscribe(INVENTORY).await.unwrap();
     client.request("$SYS.REQ.SERVER.PING", "".into()).await.unwrap();
     run_json(&url, ADMIN, "impact").await;
 
-    client.publish(subject, "end".into()).await.unwrap();
+    client.publish(INVENTORY, "end".into()).await.unwrap();
     let copies = requests.take_while(|request| std::future::ready(request.payload != "end")).count().await;
     assert!((1..=3).contains(&copies), "{copies} requests");
 }

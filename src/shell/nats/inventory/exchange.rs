@@ -81,17 +81,18 @@ pub(super) async fn fetch(link: &FailoverHandle, prefix: &str, has_failed: bool)
     None
 }
 
-/// Downloads a watcher's gzipped inventory chunk by chunk. Returns `None` if a chunk doesn't arrive.
+/// Downloads a watcher's gzipped inventory chunk by chunk. Returns `None` if no chunk arrives.
+///
+/// If a later chunk times out, it may have been the empty last one, so the checksum decides.
 async fn pages(link: &FailoverHandle, prefix: &str, timeout: Duration) -> Option<Vec<u8>> {
     let mut packed = Vec::new();
     while packed.len() < BYTES_MAX {
         let inbox = format!("{}-{}", subject(prefix), link.client.new_inbox().rsplit('.').next()?);
         let query = WatcherQuery::for_large_reply(subject(prefix), packed.len().to_string().into(), timeout);
-        let page = query.with_inbox(inbox).send(link, |reply| Some(reply.payload)).await.ok()?;
-        if page.is_empty() {
-            break;
+        match query.with_inbox(inbox).send(link, |reply| Some(reply.payload)).await {
+            Ok(page) if !page.is_empty() => packed.extend_from_slice(&page),
+            _ => break,
         }
-        packed.extend_from_slice(&page);
     }
-    Some(packed)
+    (!packed.is_empty()).then_some(packed)
 }
