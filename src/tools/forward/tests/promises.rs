@@ -143,6 +143,23 @@ fn later_events_do_not_release_deferred_quorum_resolution() {
     }
 }
 
+/// The state file has no place for a deferred resolution, so the quorum's page can close first.
+#[test]
+fn offline_peer_pages_after_restart_with_deferred_resolution() {
+    let mut harness = with_audiences();
+    let (folded, own) = (event("a", 1, State::Firing), event("a", 2, State::Firing));
+    harness.publish(&quorum("q", 1, State::Firing));
+    harness.folded("a", 1, State::Firing);
+    harness.publish(&quorum("q", 2, State::Resolved));
+    harness.beat("alerting", &[&folded], &["a"]);
+    harness.restart(&[ReceiverKind::Webhook; 3], 1);
+    harness.forward.set_audience(PAGER, ReceiverAudience::Pager);
+    harness.forward.hold_restored_pages(at(harness.now));
+    (0..2).for_each(|_| harness.beat("alerting", &[&folded], &["a"]));
+    (0..2).for_each(|_| harness.beat("alerting", &[&own], &[]));
+    assert_eq!(harness.at_pagerduty().0, ["metawatch.a"]);
+}
+
 #[test]
 fn missing_heartbeat_alert_stays_open_until_watcher_has_verdict() {
     for is_healthy in [true, false] {
