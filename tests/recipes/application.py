@@ -9,6 +9,7 @@ import contextlib
 import itertools
 import json
 from collections import defaultdict
+from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -29,6 +30,8 @@ WITHHELD = 2
 # These idle streams of one replica on s3 bring the account to 40 % of its limit.
 ARCHIVES = tuple(f"ARCHIVE{number}" for number in range(8))
 ARCHIVED = 10
+# A removal resets only some R1 consumers, so it takes many to notice.
+IDLE_CONSUMERS = tuple(f"idle{number}" for number in range(30))
 
 
 @dataclass
@@ -188,6 +191,24 @@ class Application:
         inbox = self.client.new_inbox()
         await self.client.subscribe(inbox, cb=take)
         self.tasks.append(asyncio.create_task(pull()))
+
+    @contextlib.asynccontextmanager
+    async def expecting_positions(self, stream: Stream, except_on: str) -> AsyncIterator[None]:
+        """Adds R1 consumers that acknowledge one message each, and fails if any has forgotten that afterwards."""
+        survivors = []
+        for name in IDLE_CONSUMERS:
+            config = {"durable_name": name, "ack_policy": "explicit", "num_replicas": 1}
+            request = {"stream_name": stream.name, "config": config}
+            created = await self.insist(f"CONSUMER.DURABLE.CREATE.{stream.name}.{name}", request)
+            stream.consumer_configs[name] = created["config"]
+            reader = await self.client.jetstream().pull_subscribe_bind(name, stream.name)
+            await (await reader.fetch(1, 10))[0].ack_sync(10)
+            if created["cluster"]["leader"] != except_on:
+                survivors.append(name)
+        yield
+        infos = [await self.insist(f"CONSUMER.INFO.{stream.name}.{name}") for name in survivors]
+        if reset := sum(info["ack_floor"]["stream_seq"] == 0 for info in infos):
+            raise Failed(f"{reset} of {len(survivors)} R1 consumers on other servers have lost their positions")
 
     async def pass_readers(self, stream: Stream) -> None:
         """Lets readers come and go under traffic. One replica keeps their messages."""

@@ -151,10 +151,10 @@ class Operator:
         names = (await self.application.insist(f"CONSUMER.NAMES.{stream}"))["consumers"]
         return [await self.application.insist(f"CONSUMER.INFO.{stream}.{name}") for name in names]
 
-    async def scale_consumer(self, stream: str, name: str, replicas: int) -> None:
+    async def scale_consumer(self, stream: str, name: str, replicas: int, dead: tuple[str, ...] = ()) -> None:
         async def is_current() -> bool:
             cluster = (await self.application.insist(f"CONSUMER.INFO.{stream}.{name}")).get("cluster", {})
-            followers = [it["current"] for it in cluster.get("replicas", [])]
+            followers = [it["current"] or it["name"] in dead for it in cluster.get("replicas", [])]
             return "leader" in cluster and followers == [True] * (replicas - 1)
 
         await self.servers.insist(f"nats consumer edit {stream} {name} --replicas {replicas} --force")
@@ -164,6 +164,22 @@ class Operator:
         for consumer in await self.consumers(stream):
             if 0 < consumer["config"]["num_replicas"] < replicas:
                 await self.scale_consumer(stream, consumer["name"], replicas)
+
+    async def raise_surviving_consumers(self, *dead: str) -> None:
+        """Before 2.15, removing a peer regroups every durable consumer, and an empty replica can become its leader."""
+
+        async def has_leader(subject: str) -> bool:
+            return "leader" in (await self.application.ask(subject)).get("cluster", {})
+
+        async def protect(stream: Stream, name: str) -> None:
+            if await has_leader(f"STREAM.INFO.{stream.name}") and await has_leader(f"CONSUMER.INFO.{stream.name}.{name}"):
+                await self.scale_consumer(stream.name, name, stream.replicas, dead)
+
+        version = self.application.client.connected_server_version
+        if (version.major, version.minor) < (2, 15):
+            for stream in self.streams():
+                names = [name for name, config in stream.consumer_configs.items() if config["num_replicas"] == 1]
+                await asyncio.gather(*(protect(stream, name) for name in names))
 
     async def restore_consumers(self) -> None:
         for stream in self.streams():
@@ -516,16 +532,20 @@ async def retire_with_leftovers(operator: Operator, repair: Callable[[Operator, 
 
 async def remove_a_dead_peer(operator: Operator) -> None:
     await operator.add_server()
-    await operator.servers.stop("s3", signal.SIGKILL)
-    await operator.application.writes_again()
-    async with operator.protecting_interest_streams():
-        await operator.servers.insist("nats server cluster peer-remove s3 --force", "admin")
-        await operator.gate("--any")
+    async with operator.application.expecting_positions(operator.streams("LIMITS")[0], except_on="s3"):
+        await operator.servers.stop("s3", signal.SIGKILL)
+        await operator.application.writes_again()
+        async with operator.protecting_interest_streams():
+            await operator.raise_surviving_consumers("s3")
+            await operator.servers.insist("nats server cluster peer-remove s3 --force", "admin")
+            await operator.gate("--any")
+        await operator.restore_consumers()
 
 
 async def remove_two_dead_peers(operator: Operator) -> None:
     first, second = await operator.crash_two()
     async with operator.protecting_interest_streams():
+        await operator.raise_surviving_consumers(first, second)
         await operator.servers.insist(f"nats server cluster peer-remove {first} --force", "admin")
         await operator.await_new_replicas()
         if (await operator.servers.attempt("metawatch ok-to-stop --any"))[0]:
