@@ -11,6 +11,7 @@ import json
 from collections import defaultdict
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 import nats
@@ -195,14 +196,22 @@ class Application:
     @contextlib.asynccontextmanager
     async def expecting_positions(self, stream: Stream, except_on: str) -> AsyncIterator[None]:
         """Adds R1 consumers that acknowledge one message each, and fails if any has forgotten that afterwards."""
+
+        async def acknowledges_one(name: str) -> bool:
+            # A new consumer has no responders until its subscriptions have reached our server.
+            with contextlib.suppress(nats.errors.Error):
+                reader = await self.client.jetstream().pull_subscribe_bind(name, stream.name)
+                await (await reader.fetch(1, 10))[0].ack_sync(10)
+                return True
+            return False
+
         survivors = []
         for name in IDLE_CONSUMERS:
             config = {"durable_name": name, "ack_policy": "explicit", "num_replicas": 1}
             request = {"stream_name": stream.name, "config": config}
             created = await self.insist(f"CONSUMER.DURABLE.CREATE.{stream.name}.{name}", request)
             stream.consumer_configs[name] = created["config"]
-            reader = await self.client.jetstream().pull_subscribe_bind(name, stream.name)
-            await (await reader.fetch(1, 10))[0].ack_sync(10)
+            await until(f"{name} acknowledges a message", partial(acknowledges_one, name))
             if created["cluster"]["leader"] != except_on:
                 survivors.append(name)
         yield
