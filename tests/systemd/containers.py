@@ -53,6 +53,22 @@ def the_image_pages(site):
     assert machine.run("docker stop metawatch metawatch-forward >/dev/null; docker wait metawatch metawatch-forward") == "0\n0"
 
 
+def a_volume_keeps_the_history(site):
+    """The server that crashed in the previous step is still down."""
+    machine, manual = site.machine, (REPOSITORY / "docs/install.md").read_text()
+    create, flags = re.search(r"create a directory with `(.+?)`, and add `(.+?)`", manual).groups()
+    arguments = re.search(r"^docker run (.* --name metawatch .*)$", manual, re.MULTILINE)[1]
+    history = "docker exec metawatch /metawatch history --format json"
+    site.type(create)
+    incidents = []
+    for _ in range(2):
+        site.type(f"docker rm metawatch && docker run {flags} {arguments}")
+        until("an incident", lambda: "META_001" in machine.output(history))
+        incidents.append(re.findall(r'"incident": ?"(\w+)"', machine.run(history)))
+        machine.run("docker stop metawatch")
+    assert incidents[0] and incidents[0] == incidents[1], incidents
+
+
 def compose_pages(site):
     machine = site.machine
     # Its first server takes this port.
@@ -68,4 +84,4 @@ def compose_pages(site):
     machine.run(f"{COMPOSE} down")
 
 
-STEPS = (docker_starts, compose_does_not_pull_a_strangers_image, the_image_pages, compose_pages)
+STEPS = (docker_starts, compose_does_not_pull_a_strangers_image, the_image_pages, a_volume_keeps_the_history, compose_pages)
