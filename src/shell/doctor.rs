@@ -180,15 +180,14 @@ impl Examination<'_> {
     async fn connected(&mut self, connection: Connection, config: &ConnectConfig, nats: &Link) {
         let info = nats.client.server_info();
         let address = nats.failover_handle().address();
+        let tls = info.tls_required || address.as_ref().is_some_and(|address| config.requires_tls(address));
         let address = address.as_ref().map_or("", ServerAddr::as_url_str);
-        let tls =
-            config.tls.required() || info.tls_required || config.servers.iter().any(ServerAddr::tls_required);
         let item = judge::connected(connection, &info.server_name, address, &info.version, tls);
         (self.emit)(item);
         if let Some(expiry) = jwt_expiry(&config.auth).await {
             (self.emit)(expiry::judge(connection, expiry, Clock::new().now()));
         }
-        for item in listed_servers::items(connection, config, nats, tls).await {
+        for item in listed_servers::items(connection, config, nats).await {
             (self.emit)(item);
         }
         if let Some(item) = nats.failover_handle().failover().await {

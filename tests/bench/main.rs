@@ -8,6 +8,7 @@
 
 mod alertmanagers;
 mod assets;
+mod authentications;
 mod churn;
 #[expect(unreachable_pub, dead_code, reason = "the tests use the rest of the harness")]
 #[path = "../support/cluster/mod.rs"]
@@ -47,6 +48,8 @@ commands:
   pages    from kill -9 to the receiver behind a real Alertmanager, in nine situations; about 3 minutes a round
   alertmanagers second crashes, silences and restarts behind one Alertmanager and three, beside Prometheus; takes --seed,
            --fault, and another release's examples/deploy in --against; about 20 minutes
+  authentications  counts the authentications at the busiest server in the first minute of an outage, while each is slow;
+           needs Alertmanager; takes --fault and --version; about 2 minutes a round
   disks    from a broken disk or a one-way cut to the pager, for a follower and the leader on four versions; needs root;
            about 5 minutes
   network [N …] cuts hosts, pairs and single directions by dropping packets, among so many hosts [default: 3 5], and
@@ -261,6 +264,9 @@ async fn measure_meta_group(arguments: &Arguments) -> io::Result<()> {
         "alertmanagers" => {
             let deploy = arguments.against.as_deref().unwrap_or(tools::deploy());
             alertmanagers::run(deploy, &arguments.fault, arguments.churn.seed).await
+        }
+        "authentications" => {
+            authentications::run(arguments.rounds, &arguments.fault, arguments.version.as_deref()).await
         }
         "disks" => disks::run(arguments.version.as_deref(), &arguments.fault).await,
         "churn" => churn::run(&arguments.churn).await,

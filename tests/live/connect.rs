@@ -3,6 +3,7 @@
 mod authentication;
 mod dns;
 mod failover;
+mod load;
 mod trust;
 
 use std::net::TcpListener;

@@ -15,12 +15,7 @@ use crate::tools::doctor::{Connection, Item};
 
 /// Reports each configured server that is unreachable, rejects the credentials, or accepts them for the wrong
 /// account.
-pub(super) async fn items(
-    connection: Connection,
-    config: &ConnectConfig,
-    nats: &Link,
-    tls: bool,
-) -> Vec<Item> {
+pub(super) async fn items(connection: Connection, config: &ConnectConfig, nats: &Link) -> Vec<Item> {
     let expects_system_account = match connection {
         Connection::Watching => nats.failover_handle().is_in_system_account().await == Some(true),
         Connection::Alerts => false,
@@ -28,7 +23,8 @@ pub(super) async fn items(
     let trials = config.servers.iter().map(|server| async move {
         // With TLS or WebSockets we must connect by host name, so the IP addresses behind the name can't be
         // tested individually.
-        let needs_name = tls || server.is_websocket();
+        let needs_name =
+            nats.client.server_info().tls_required || config.requires_tls(server) || server.is_websocket();
         let addresses = if needs_name { None } else { several_addresses(config, server).await };
         let addresses = addresses.unwrap_or_else(|| vec![server.clone()]);
         let tried = addresses.iter().map(|address| authenticate(config, address, expects_system_account));

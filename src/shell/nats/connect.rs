@@ -29,6 +29,7 @@ mod inbox;
 mod lookup;
 mod no_failover;
 mod port;
+mod probe;
 mod rejection;
 mod servers;
 mod servers_file;
@@ -494,7 +495,7 @@ async fn rejection_at_any_address(
     let (config, each) = (&*dialer.config, dialer.limit / count);
     for address in addresses {
         let single: ServerAddr = format!("{}://{address}", server.scheme()).parse().ok()?;
-        let connecting = dialer.clone().probe_address(single.clone());
+        let connecting = dialer.probe_address(&single);
         if let Ok(Err(error)) = timeout(each, connecting).await {
             let failure = diagnose::failure(&single, config, each, &error);
             if failure.kind() == FailureKind::Credentials {

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 
 use metawatch::shell::demo::process::free_port;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::failover::{start, wait_for_text};
@@ -76,8 +76,7 @@ fn layout() -> Layout {
 /// Starts three servers that don't advertise their addresses, each behind a relay on an address from
 /// [`HOSTS`]. Returns the cluster, the relays' shared port and the relays.
 async fn three_hosts(layout: Layout) -> Option<(Cluster, u16, Vec<Relay>)> {
-    if !with_hosts(&Server::new(), "--help").output().is_ok_and(|output| output.status.success()) {
-        skipped("host names of our own take the rights to mount");
+    if !can_mount_hosts() {
         return None;
     }
     let (cluster, port, mut relays) =
@@ -87,6 +86,14 @@ async fn three_hosts(layout: Layout) -> Option<(Cluster, u16, Vec<Relay>)> {
             .push(Relay::start(&format!("127.0.0.1{host}:{port}"), &cluster.url(&format!("s{host}"))).await);
     }
     Some((cluster, port, relays))
+}
+
+fn can_mount_hosts() -> bool {
+    let can_mount = with_hosts(&Server::new(), "--help").output().is_ok_and(|output| output.status.success());
+    if !can_mount {
+        skipped("host names of our own take the rights to mount");
+    }
+    can_mount
 }
 
 fn with_hosts(place: &Server, words: &str) -> Command {
@@ -197,4 +204,87 @@ async fn stream_list_is_fetched_from_new_server_after_failover() {
     cluster.routes("s2", Mode::Reset);
     wait_for_text(&log, "partitioned from other servers").await;
     wait_for_text(|| relays[2].connects(), "metawatch-inventory").await;
+}
+
+/// An IPv6 and an IPv4 address count as one host, so only the name itself is a failover target.
+#[tokio::test]
+async fn fails_over_to_name_with_dead_first_address() {
+    let Some((mut cluster, port, _)) = three_hosts(layout()).await else { return };
+    // Without IPv6, the first address fails at once instead of staying silent.
+    let (_silent, mut place) = (TcpListener::bind(("::1", port)).await, Server::new());
+    let listen = with_hosts(&place, &format!("listen -v --server s1.test:{port},s2.test:{port}"));
+    place.write("hosts", &format!("::1 s2.test\n{HOSTS}"));
+    let log = start(&mut place, listen);
+    wait_for_text(&log, "metawatch.alert.>").await;
+    cluster.kill("s1").unwrap();
+    wait_for_text(&log, "reconnected").await;
+}
+
+/// With TLS but without `--tlsca`, the names that the servers advertise before the handshake are no failover
+/// targets. The servers behind the configured name must still count as ours.
+async fn partition_with_advertised_names(version: &str, partition: Mode) {
+    let (mut place, port) = (Server::new(), free_port().unwrap());
+    if !can_mount_hosts() {
+        return;
+    }
+    let signed = rcgen::generate_simple_self_signed(["all.test".to_owned()]).unwrap();
+    let cert = place.write("cert.pem", &signed.cert.pem());
+    let key = place.write("key.pem", &signed.signing_key.serialize_pem());
+    let layout = Layout { advertised: true, ..layout().version(Some(version)).proxied() };
+    let mut cluster = Cluster::start(layout).await.unwrap();
+    cluster.names().iter().for_each(|name| cluster.kill(name).unwrap());
+    for (name, host) in cluster.names().iter().zip(11..) {
+        // `allow_non_tls` lets the test harness's own clients connect without TLS.
+        cluster.set_extra(&format!(
+            "tls {{ cert_file: {cert:?}, key_file: {key:?}, timeout: 10 }}\nallow_non_tls: true\n\
+             client_advertise: \"{name}.test:{port}\"\n"
+        ));
+        cluster.boot(name).unwrap();
+        let listener = TcpListener::bind(format!("127.0.0.{host}:{port}")).await.unwrap();
+        let target = cluster.url(name).replace("nats://", "");
+        tokio::spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
+                let Ok(mut server) = TcpStream::connect(&target).await else { continue };
+                tokio::spawn(async move { copy_bidirectional(&mut client, &mut server).await });
+            }
+        });
+    }
+    cluster.wait_until_healthy().await.unwrap();
+    while cluster.leader().await.unwrap() == "s1" {
+        cluster.step_down().await.unwrap();
+        cluster.wait_until_healthy().await.unwrap();
+    }
+    let command = |place: &Server, words: &str| {
+        let mut command = with_hosts(place, &format!("{words} --server tls://all.test:{port}"));
+        command.env("SSL_CERT_FILE", &cert);
+        command
+    };
+    let state = place.home.path().join("state");
+    let run = command(&place, &format!("run --interval 1s --state {}", state.display()));
+    let log = start(&mut place, run);
+    wait_for_text(&log, "3 of 3 peers online").await;
+    assert_eq!(cluster.server_of("metawatch").await.unwrap(), "s1");
+    let saved = std::fs::read_to_string(state.with_extension("servers")).unwrap();
+    assert!(version != "2.10.25" || !saved.contains("s2.test"), "{saved}");
+
+    cluster.routes("s1", partition);
+    wait_for_text(&log, "ERROR").await;
+    let pages: Vec<String> = log().lines().filter(|it| it.contains("ERROR")).map(str::to_owned).collect();
+    assert!(pages.iter().all(|page| page.contains("c1: s1 ")), "{}", log());
+    let other_place = Server::new();
+    let check = tokio::process::Command::from(command(&other_place, "check")).output().await.unwrap();
+    let printed = String::from_utf8(check.stdout).unwrap();
+    assert!(printed.contains("s1 is") && printed.contains("2 of 3 peers online"), "{printed}");
+    assert!(!log().contains("META_006"), "{}", log());
+}
+
+#[tokio::test]
+async fn advertised_names_with_silent_routes() {
+    partition_with_advertised_names("2.10.25", Mode::Hold).await;
+}
+
+/// A server whose routes are closed advertises only itself, so `check` never learns the other names.
+#[tokio::test]
+async fn advertised_names_with_closed_routes() {
+    partition_with_advertised_names("2.15.1", Mode::Reset).await;
 }

@@ -1,22 +1,36 @@
-//! Tests which advertised addresses receive the credentials when TLS is in use.
+//! Tests which addresses receive the credentials when TLS is in use, and how TLS is reported.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use metawatch::alert::State;
 use metawatch::event::heartbeat::Status;
+use metawatch::shell::config::ConnectFlags;
+use metawatch::shell::failure::FailureKind;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
+use tokio_rustls::{TlsAcceptor, rustls};
 
 use super::failover::wait_for_text;
+use super::{free_port, secret};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout};
 use crate::fixtures::BINARY;
-use crate::fixtures::server::Server;
+use crate::fixtures::server::{Certificates, Server, fails, works};
 
 const NO_FAILOVER: &str = "no other server to fail over to";
+
+/// Returns the output of `doctor` as one line. Its operating system trusts `ca`.
+async fn doctor(url: &str, ca: &str) -> String {
+    let mut doctor = Command::new(BINARY);
+    doctor.args("doctor --no-context --user admin --password admin --state none --interval 1s".split(' '));
+    doctor.args(["--server", url]).env_clear().env("SSL_CERT_FILE", ca);
+    let printed = String::from_utf8(doctor.output().await.unwrap().stdout).unwrap();
+    printed.split_whitespace().collect::<Vec<_>>().join(" ")
+}
 
 /// A cluster with TLS, and a stranger's server whose certificate is trusted just as much.
 struct Site {
@@ -73,14 +87,8 @@ impl Site {
         Sidecar::start_in(&self.cluster, Path::new(BINARY), "watcher", url, flags, &variables).unwrap()
     }
 
-    /// Returns the output of `doctor` as one line.
     async fn doctor(&self, url: &str) -> String {
-        let mut doctor = Command::new(BINARY);
-        doctor
-            .args("doctor --no-context --user admin --password admin --state none --interval 1s".split(' '));
-        doctor.args(["--server", url]).env_clear().env("SSL_CERT_FILE", &self.ca);
-        let printed = String::from_utf8(doctor.output().await.unwrap().stdout).unwrap();
-        printed.split_whitespace().collect::<Vec<_>>().join(" ")
+        doctor(url, &self.ca).await
     }
 
     /// Kills the watcher's only configured server, which it can report only through a discovered one.
@@ -135,4 +143,67 @@ async fn tlsca_allows_addresses_advertised_before_tls() {
     let mut site = Site::start("2.10.25").await;
     let _watcher = site.watcher(&site.url(), &["--tlsca", &site.ca]);
     site.expect_failover().await;
+}
+
+#[tokio::test]
+async fn tls_address_requires_tls_for_addresses_without_scheme() {
+    let plain = Server::with("trace: true").await;
+    let flags = |scheme: &str| ConnectFlags {
+        server: secret(&format!("tls://127.0.0.1:{},{scheme}127.0.0.1:{}", free_port(), plain.port)),
+        ..plain.flags()
+    };
+    fails("no scheme", flags(""), FailureKind::Tls, "does not offer TLS", "nats://").await;
+    assert!(!plain.log().contains("CONNECT"), "{}", plain.log());
+    works("an explicit mix", &plain, flags("nats://")).await;
+}
+
+#[tokio::test]
+async fn reconnect_requires_tls_for_addresses_without_scheme() {
+    let (mut site, plain) = tokio::join!(Site::start("2.10.25"), Server::with("trace: true"));
+    let healthy = site.cluster.url("s2").replace("nats://127.0.0.1", "localhost");
+    let servers = format!("{},localhost:{},{healthy}", site.url(), plain.port);
+    let _watcher = site.watcher(&servers, &["--alert-user", "app", "--alert-password", "app"]);
+    let mut watch = site.cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    site.cluster.kill("s1").unwrap();
+    watch.expect_peer("s1", State::Firing).await;
+    assert!(!plain.log().contains("CONNECT"), "{}", plain.log());
+}
+
+#[tokio::test]
+async fn tlsfirst_hint_names_handshake_first() {
+    let mut server = Server::new();
+    let certificates = Certificates::new(&server);
+    server.start(&format!("tls {{ {} }}", certificates.server)).await;
+    let flags = ConnectFlags { tlsfirst: true, tlsca: Some(certificates.ca.into()), ..server.flags() };
+    fails("INFO before TLS", flags, FailureKind::Tls, "not TLS", "handshake_first").await;
+}
+
+#[tokio::test]
+async fn doctor_reports_tls_that_ends_at_a_proxy() {
+    let port = free_port();
+    let server = Server::with(&format!("websocket {{ listen: \"127.0.0.1:{port}\", no_tls: true }}")).await;
+    let signed = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    #[expect(deprecated, reason = "any provider will do for a mock")]
+    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let key = signed.signing_key.serialize_der().try_into().unwrap();
+    let acceptor =
+        TlsAcceptor::from(Arc::new(config.with_single_cert(vec![signed.cert.der().clone()], key).unwrap()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = format!("wss://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let handshake = acceptor.accept(client);
+            tokio::spawn(async move {
+                copy_bidirectional(&mut handshake.await?, &mut TcpStream::connect(("127.0.0.1", port)).await?)
+                    .await
+            });
+        }
+    });
+    let ca = server.write("cert.pem", &signed.cert.pem());
+    let mixed = format!("{},tls://127.0.0.1:{}", server.url(), free_port());
+    for (url, expected) in [(proxy, "with TLS"), (mixed, "no TLS")] {
+        let printed = doctor(&url, &ca).await;
+        assert!(printed.contains(expected), "{printed}");
+    }
 }

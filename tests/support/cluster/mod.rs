@@ -11,8 +11,10 @@ pub mod capacity;
 pub mod config;
 pub mod delay;
 pub mod disk;
+pub mod pods;
 pub mod proxy;
 pub mod sidecar;
+pub mod slow_auth;
 pub mod tiny_disk;
 pub mod watch;
 

@@ -35,6 +35,8 @@ impl ConnectConfig {
     pub fn login(&self) -> String {
         let servers: Vec<&str> = self.servers.iter().map(ServerAddr::as_url_str).collect();
         let servers = servers.join(",");
+        // An address without a scheme is stored with `nats://`, which would allow plain text if written out.
+        let servers = if self.list_requires_tls { servers.replace("nats://", "tls://") } else { servers };
         let mut flags = Vec::new();
         match &self.cli_context {
             CliContext::Used { name, servers: true } => return flag("context", name),
@@ -75,7 +77,7 @@ impl ConnectConfig {
         if let Some(server) = server.filter(|server| self.servers != [(*server).clone()]) {
             // With TLS, don't suggest an advertised address. The CLI would verify the certificate against the
             // IP address, which few certificates contain.
-            let is_usable = self.servers.contains(server) || !(self.tls.required() || server.tls_required());
+            let is_usable = self.servers.contains(server) || !self.requires_tls(server);
             config.servers = if is_usable { vec![server.clone()] } else { config.servers };
             if let CliContext::Used { servers, .. } = &mut config.cli_context {
                 *servers = false;

@@ -67,6 +67,9 @@ pub struct ConnectConfig {
     pub(crate) alternative_auth: Vec<AlternativeAuth>,
     /// The TLS settings.
     pub tls: Tls,
+    /// Whether the way `servers` was written requires TLS for all of them. Their schemes aren't rewritten,
+    /// because the default state file is named after them.
+    pub(crate) list_requires_tls: bool,
     /// The prefix of the reply subjects.
     pub inbox_prefix: String,
     /// Whether the user's permissions require [`SHIPPED_INBOX`], the inbox prefix of our example
@@ -161,6 +164,16 @@ impl ConnectConfig {
         Self { state_file: state_file.map(Path::to_owned), ..self.clone() }
     }
 
+    /// Whether the user has requested TLS for this address. The server can also require it.
+    pub(crate) fn requires_tls(&self, server: &ServerAddr) -> bool {
+        self.requires_tls_everywhere() || matches!(server.scheme(), "tls" | "wss")
+    }
+
+    /// Whether the user has requested TLS for every address, whatever its scheme.
+    pub(crate) fn requires_tls_everywhere(&self) -> bool {
+        self.tls.required() || self.list_requires_tls
+    }
+
     /// Returns the inbox prefix that is in use.
     pub(crate) fn inbox(&self) -> &str {
         let needs_shipped = self.needs_shipped_inbox.as_ref().and_then(|found| found.get()) == Some(&true);
@@ -179,7 +192,7 @@ impl ConnectConfig {
         let mut layers = Layers { layers, env };
         let choice = layers.choice()?;
         layers.layers.extend(context::load(&choice, env, role.without_context())?);
-        let (servers, credentials) = layers.servers()?;
+        let (ServerList { addresses: servers, requires_tls, .. }, credentials) = layers.servers()?;
         let (auth, token) = layers.auth(&credentials)?;
         let tls = layers.tls()?;
         Ok(Self {
@@ -197,6 +210,7 @@ impl ConnectConfig {
             auth,
             token,
             tls,
+            list_requires_tls: requires_tls,
             inbox_prefix: layers.inbox_prefix()?,
             needs_shipped_inbox: layers.text(Setting::InboxPrefix).is_none().then(Arc::default),
             name: layers.text(Setting::ConnectionName).unwrap_or_else(|| env!("CARGO_PKG_NAME").to_owned()),
@@ -219,6 +233,7 @@ impl ConnectConfig {
             })?;
         if flags.server.is_none() && flags.context.is_none() {
             config.servers.clone_from(&self.servers);
+            config.list_requires_tls = self.list_requires_tls;
             if config.tls == Tls::default() {
                 config.tls.clone_from(&self.tls);
             } else {
@@ -302,13 +317,13 @@ impl Layers<'_> {
     }
 
     /// Returns the servers, and any credentials in their URLs.
-    fn servers(&self) -> Result<(Vec<ServerAddr>, EmbeddedCredentials), Failure> {
+    fn servers(&self) -> Result<(ServerList, EmbeddedCredentials), Failure> {
         let layer = self.layers.iter().position(|layer| layer.has(Setting::Server));
         let parse = |written: ConfigValue<'_>| server::parse(written.name, written.value);
         let default = || server::parse("the default", DEFAULT_SERVER);
-        let ServerList { addresses, credentials } =
-            self.first(Setting::Server, parse).unwrap_or_else(default)?;
-        Ok((addresses, layer.zip(credentials)))
+        let mut list = self.first(Setting::Server, parse).unwrap_or_else(default)?;
+        let credentials = layer.zip(list.credentials.take());
+        Ok((list, credentials))
     }
 
     fn tls(&self) -> Result<Tls, Failure> {

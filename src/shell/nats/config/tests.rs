@@ -588,3 +588,26 @@ fn alert_tls_flag_encrypts_inherited_websocket_address() {
     let flags = ConnectFlags { tlsfirst: true, ..ConnectFlags::default() };
     assert_eq!(watching.for_alerts(&flags, &Env::default()).unwrap().servers[0].scheme(), "wss");
 }
+
+#[test]
+fn tls_address_covers_addresses_without_scheme() {
+    for (list, second, requires_tls) in [
+        ("tls://a,b", "nats://b:4222", true),
+        ("a, b, TLS://c", "nats://b:4222", true),
+        ("tls://a,nats://b", "nats://b:4222", false),
+        ("tls://a,b,NATS://c", "nats://b:4222", false),
+        ("a,b", "nats://b:4222", false),
+        ("ws://a,wss://b", "wss://b/", true),
+        ("wss://a,ws://b", "ws://b/", false),
+    ] {
+        let flags = ConnectFlags { server: some(list), ..ConnectFlags::default() };
+        let config = ConnectConfig::resolve(&flags, &Env::default()).unwrap();
+        let alerts = config.for_alerts(&ConnectFlags::default(), &Env::default()).unwrap();
+        let server = &config.servers[1];
+        assert_eq!(server.as_url_str(), second, "{list}");
+        assert_eq!([&config, &alerts].map(|it| it.requires_tls(server)), [requires_tls; 2], "{list}");
+        for advice in [config.login(), config.advice_flags(Some(server), true)] {
+            assert!(!(requires_tls && advice.contains("nats://")), "{advice}");
+        }
+    }
+}

@@ -20,7 +20,7 @@ pub(super) enum InfoSource {
 /// Whether the addresses in an `INFO` from this source may be used.
 pub(super) fn is_trusted(config: &ConnectConfig, source: InfoSource) -> bool {
     let ConnectConfig { tls, servers, .. } = config;
-    let requests_tls = tls.required() || servers.iter().any(ServerAddr::tls_required);
+    let requests_tls = servers.iter().any(|server| config.requires_tls(server));
     let has_early_handshake = tls.first || servers.iter().all(ServerAddr::is_websocket);
     match source {
         InfoSource::InsideTls => true,

@@ -44,6 +44,11 @@ pub(super) fn is_rejection(error: &ConnectError) -> bool {
         || matches!(chain.tls, Some(TlsError::AlertReceived(alert)) if ABOUT_OUR_CERTIFICATE.contains(alert))
 }
 
+/// Whether the attempt failed because the TLS handshake or the server's `INFO` was invalid.
+pub(super) fn is_invalid_data(error: &ConnectError) -> bool {
+    ErrorChain::of(error).io == Some(io::ErrorKind::InvalidData)
+}
+
 #[expect(clippy::wildcard_enum_match_arm, reason = "the kinds differ between the supported clients")]
 fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error: &ConnectError) -> Failure {
     let chain = ErrorChain::of(error);
@@ -185,6 +190,16 @@ const PORT_HINT: &str = "use the client port (4222 by default)";
 const PLAIN_HINT: &str = "the server probably does not use TLS, so either enable it there, or use nats:// \
     or ws:// and remove --tlsca, --tlscert, --tlskey and --tlsfirst";
 
+/// Returns the hint for a server that responded to the TLS handshake in plain text.
+fn not_tls_hint(server: &ServerAddr, config: &ConnectConfig) -> &'static str {
+    if config.tls.first && !server.is_websocket() {
+        "--tlsfirst needs handshake_first in the server's tls block, so either set it there, or use tls:// \
+         without --tlsfirst"
+    } else {
+        PLAIN_HINT
+    }
+}
+
 fn unreachable(message: String, hint: &str) -> Failure {
     Failure::new(FailureKind::Unreachable, message, hint)
 }
@@ -223,7 +238,7 @@ impl<'a> ErrorChain<'a> {
 fn tls_failure(server: &ServerAddr, config: &ConnectConfig, error: &TlsError) -> Failure {
     let url = server.as_url_str();
     let (what, hint) = match error {
-        TlsError::InvalidMessage(_) => ("the response is not TLS".into(), PLAIN_HINT),
+        TlsError::InvalidMessage(_) => ("the response is not TLS".into(), not_tls_hint(server, config)),
         TlsError::InvalidCertificate(CertificateError::UnknownIssuer) => {
             ("the server's certificate is signed by an unknown authority".into(), CA_HINT)
         }
@@ -270,7 +285,7 @@ fn server_failure(server: &ServerAddr, config: &ConnectConfig, text: &str) -> Fa
         return Failure::new(
             FailureKind::Tls,
             format!("{url}: TLS: the server returned an error: {text}"),
-            PLAIN_HINT,
+            not_tls_hint(server, config),
         );
     }
     if lower.contains("tls") || lower.contains("secure connection") {
@@ -305,14 +320,13 @@ fn io_failure(
     error: &ConnectError,
 ) -> Failure {
     let url = server.as_url_str();
-    let wants_tls = config.tls.required() || server.tls_required();
     match io {
         Some(io::ErrorKind::ConnectionRefused) => unreachable(
             format!("{url}: connection refused"),
             "start the server, or pass another address with --server",
         ),
         Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
-            if wants_tls =>
+            if config.requires_tls(server) =>
         {
             let hint = "check the server's log, because it may not use TLS, or may require a client \
                 certificate (--tlscert and --tlskey)";

@@ -1,13 +1,13 @@
-//! Opens connections with the configured credentials and TLS settings, and probes which servers respond.
+//! Opens connections with the configured credentials and TLS settings.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, ServerAddr, ServerInfo};
-use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{sleep, timeout};
+use async_nats::{AuthError, ConnectError, ConnectErrorKind, ConnectOptions, ServerAddr, ServerInfo};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 use super::credential_source::CredentialSource;
 use super::discovery::Discovery;
@@ -15,15 +15,9 @@ use super::greeting::KnownSystem;
 use super::lookup::{ResolvedNames, look_up};
 use super::servers_file::ServersFile;
 use super::tls_policy::TlsPolicy;
-use super::{RESPONSE_TIMEOUT, client_versions, pause, tls};
+use super::{RESPONSE_TIMEOUT, client_versions, diagnose, tls};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
-
-/// The interval between attempts at one address while earlier attempts are still pending, because a load
-/// balancer may have routed those to a dead server.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How many attempts at one address may wait at the same time.
-const ATTEMPTS_MAX: usize = 8;
 
 /// The settings and shared state for opening a connection, its reconnects and its probes.
 #[derive(Clone, Debug)]
@@ -78,9 +72,9 @@ impl Dialer {
 
     /// Restores the servers that an earlier process saved.
     pub(super) fn remember(&mut self, file: Option<ServersFile>) {
-        let KnownSystem { cluster, addresses } =
-            file.as_ref().map(|it| it.remembered.clone()).unwrap_or_default();
-        *self.system() = KnownSystem { cluster, addresses: [&self.config.servers[..], &addresses].concat() };
+        let saved = file.as_ref().map(|it| it.remembered.clone()).unwrap_or_default();
+        *self.system() =
+            KnownSystem { addresses: [&self.config.servers[..], &saved.addresses].concat(), ..saved };
         self.servers_file = file.map(Arc::new);
     }
 
@@ -94,31 +88,52 @@ impl Dialer {
         self.system.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether the server at this address gets our credentials without a check that it belongs to our system.
+    pub(super) fn is_configured(&self, server: &ServerAddr) -> bool {
+        self.config.servers.contains(server) || self.config.preferred.as_ref() == Some(server)
+    }
+
     /// Fails if an advertised address now belongs to another system. This needs a separate connection,
-    /// because the client can't be stopped between reading `INFO` and sending the credentials.
+    /// because the client doesn't show us `INFO` before it sends the credentials.
     pub(super) async fn check_greeting(&self, server: &ServerAddr) -> Result<(), ConnectError> {
-        let config = &self.config;
-        if config.servers.contains(server)
-            || config.preferred.as_ref() == Some(server)
-            || server.is_websocket()
-        {
+        if self.is_configured(server) || server.is_websocket() {
             return Ok(());
         }
-        let addresses = look_up(server).await.map_err(|_| ConnectErrorKind::Dns)?;
-        let greeted =
-            timeout(self.limit, Discovery::greet(config, &self.tls_policy, server, &addresses)).await;
-        let greeting = match greeted.map_err(|_| ConnectErrorKind::TimedOut)? {
-            Ok((_, greeting)) => greeting,
+        match self.greeting(server).await {
             // TLS failed, or this is not a NATS server. Let the real connection attempt proceed, because it
             // will fail in the same way with a better error message.
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(()),
-            Err(error) => return Err(error.into()),
-        };
-        let foreign_server =
-            |why| io::Error::other(format!("this address now belongs to a server in another system ({why})"));
-        let mut system = self.system().clone();
-        system.addresses.extend(self.resolved.addresses_except(&[]));
-        system.rules_out(server, &greeting).map_or(Ok(()), |why| Err(foreign_server(why).into()))
+            Err(error) if diagnose::is_invalid_data(&error) => Ok(()),
+            greeted => greeted.map(drop),
+        }
+    }
+
+    /// Reads a server's initial `INFO` without authenticating. Fails if the address isn't a configured one,
+    /// and now belongs to another system.
+    pub(super) async fn greeting(&self, server: &ServerAddr) -> Result<ServerInfo, ConnectError> {
+        let greeting = self.read_greeting(server).await?;
+        let resolved = self.resolved.addresses_except(&[]);
+        let mismatch = self.system().rules_out(server, &greeting, &resolved);
+        let Some(why) = mismatch.filter(|_| !self.is_configured(server)) else { return Ok(greeting) };
+        Err(io::Error::other(format!("this address now belongs to a server in another system ({why})"))
+            .into())
+    }
+
+    /// Tries each IP address of the server in turn, as the client does.
+    async fn read_greeting(&self, server: &ServerAddr) -> Result<ServerInfo, ConnectError> {
+        let mut error = ConnectErrorKind::Dns.into();
+        for address in look_up(server).await.map_err(|_| ConnectErrorKind::Dns)? {
+            error = match timeout(
+                self.limit,
+                Discovery::greet(&self.config, &self.tls_policy, server, &[address]),
+            )
+            .await
+            {
+                Ok(Ok((_, greeting))) => return Ok(greeting),
+                Ok(Err(error)) => error.into(),
+                Err(_) => ConnectErrorKind::TimedOut.into(),
+            };
+        }
+        Err(error)
     }
 
     /// Opens a connection that receives a server's `INFO` updates. Also returns the initial `INFO`.
@@ -162,11 +177,26 @@ impl Dialer {
 
     /// Returns the options that all connections share.
     pub(super) fn options(&self) -> ConnectOptions {
+        self.options_with_guard(|| std::future::ready(Ok(())))
+    }
+
+    /// Like [`Self::options`], but the client awaits `guard` just before it authenticates, and gives up if
+    /// that fails.
+    pub(super) fn options_with_guard<F>(
+        &self,
+        guard: impl Fn() -> F + Send + Sync + 'static,
+    ) -> ConnectOptions
+    where
+        F: Future<Output = Result<(), AuthError>> + Send + Sync + 'static,
+    {
         let (credential_source, tls) = (self.credential_source.clone(), &self.config.tls);
         // The credentials are read at every connect, so that renewed files take effect.
         let mut options = ConnectOptions::with_auth_callback(move |nonce| {
-            let credential_source = credential_source.clone();
-            async move { credential_source.connect_auth(&nonce).await }
+            let (credential_source, guard) = (credential_source.clone(), guard());
+            async move {
+                guard.await?;
+                credential_source.connect_auth(&nonce).await
+            }
         });
         if let Some(ca) = tls.ca.clone().filter(|_| self.builtin_tls) {
             options = options.add_root_certificates(ca);
@@ -179,78 +209,11 @@ impl Dialer {
         if tls.first {
             options = options.tls_first();
         }
-        client_versions::require_tls(options, tls.required())
+        client_versions::require_tls(options, self.config.requires_tls_everywhere())
             .custom_inbox_prefix(self.config.inbox())
             .connection_timeout(self.limit)
             // We add discovered servers to the pool ourselves, because the client forgets those that are no
             // longer advertised, and doesn't check that they still belong to our system.
             .ignore_discovered_servers()
-    }
-
-    /// Opens a short-lived connection to test a server. An IP address from an earlier DNS lookup may have
-    /// been reassigned, so it is used only while a configured host name still resolves to it.
-    pub(super) async fn probe(self, server: ServerAddr) -> Result<Client, ConnectError> {
-        let is_listed = self.config.servers.contains(&server) || self.system().addresses.contains(&server);
-        if !is_listed && !self.resolved.is_current(&self.config.servers, &server).await {
-            return Err(io::Error::other("no configured host name resolves to this address any more").into());
-        }
-        self.probe_address(server).await
-    }
-
-    /// Like [`Self::probe`], but skips the DNS check, because the caller has just attempted the lookup.
-    pub(super) async fn probe_address(self, server: ServerAddr) -> Result<Client, ConnectError> {
-        self.renew().await;
-        self.check_greeting(&server).await?;
-        self.options().name(format!("{}-probe", self.config.name)).max_reconnects(1).connect(server).await
-    }
-
-    /// If the DNS lookup of a server fails or is slow, returns the first of its cached IP addresses that
-    /// accepts a connection.
-    pub(super) async fn fallback(&self, server: &ServerAddr) -> Option<ServerAddr> {
-        let mut probes = JoinSet::new();
-        for address in self.resolved.fallbacks(server).await {
-            let this = self.clone();
-            probes.spawn(async move { this.probe_address(address.clone()).await.map(|_| address) });
-        }
-        loop {
-            if let Ok(Ok(address)) = probes.join_next().await? {
-                return Some(address);
-            }
-        }
-    }
-
-    /// Waits until DNS is failing for `server` and one of its cached IP addresses accepts a connection.
-    /// Returns that address.
-    pub(super) async fn wait_for_fallback(&self, server: &ServerAddr) -> ServerAddr {
-        loop {
-            if let Some(address) = self.fallback(server).await {
-                return address;
-            }
-            sleep(RETRY_INTERVAL).await;
-        }
-    }
-
-    /// Waits until a server responds at this address, even if it rejects the credentials. Calls `failed`
-    /// after each failure, with the number of failures so far.
-    pub(super) async fn wait_for(&self, server: &ServerAddr, failed: impl Fn(usize, &ConnectError)) {
-        let (mut attempts, mut failures) = (JoinSet::new(), 0);
-        loop {
-            if attempts.len() < ATTEMPTS_MAX {
-                attempts.spawn(self.clone().probe(server.clone()));
-            }
-            let Ok(Some(Ok(outcome))) = timeout(RETRY_INTERVAL, attempts.join_next()).await else { continue };
-            let Err(error) = outcome else { return };
-            if matches!(
-                error.kind(),
-                ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication
-            ) {
-                return;
-            }
-            failures += 1;
-            failed(failures, &error);
-            if attempts.is_empty() {
-                sleep(pause(failures + 1, false)).await;
-            }
-        }
     }
 }

@@ -44,7 +44,7 @@ pub(super) struct Discovery {
 }
 
 fn needs_tls(config: &ConnectConfig, server: &ServerAddr, greeting: &ServerInfo) -> bool {
-    config.tls.required() || server.tls_required() || greeting.tls_required
+    config.requires_tls(server) || greeting.tls_required
 }
 
 impl Discovery {

@@ -54,7 +54,7 @@ impl LinkEvent {
     }
 }
 
-/// How many connection attempts on a server must fail before the reason is logged. A few failures are normal,
+/// How many connection attempts must fail before the reason is logged. A few failures are normal,
 /// because a restart takes a second or two.
 const FAILURES_BEFORE_LOGGING: usize = 7;
 /// The capacity of the channel that broadcasts the subjects of permissions violations.
@@ -244,40 +244,42 @@ impl ConnectionMonitor {
     /// This callback is the only place where we learn of a disconnect immediately, and why reconnects fail.
     pub(super) async fn choose(self, mut known: Vec<Server>, last: ServerInfo) -> Option<ReconnectToServer> {
         let state = &self.state;
-        let tries = {
+        let (tries, last_tried, failures) = {
             let mut servers = state.servers();
-            servers.current()?;
+            let last_tried = servers.current()?.clone();
             servers.lost(state.take_disconnect_reason(), &last.server_name);
             let fallbacks = state.dialer.resolved.addresses_except(&servers.pool());
             known.retain(|server| !fallbacks.contains(&server.addr));
-            servers.next(&known, state.rejected.load(Ordering::Relaxed))?
+            (
+                servers.next(&known, state.rejected.load(Ordering::Relaxed))?,
+                last_tried,
+                servers.failed_attempts(),
+            )
         };
-        let (server, addr) = if let [Candidate { server, failures, after }] = &tries[..] {
-            if *failures > 0 {
-                self.log_loss();
-                let error =
-                    known.iter().find(|known| known.addr == *server).and_then(|of| of.last_error.as_deref());
-                self.log_failure(server, *failures, error.unwrap_or("unknown"));
-            }
-            sleep(*after).await;
-            state.dialer.renew().await;
-            (server.clone(), state.dialer.fallback(server).await.unwrap_or_else(|| server.clone()))
-        } else {
-            self.first_to_respond(tries).await?
-        };
+        if failures > 0 {
+            self.log_loss();
+            let error = known.iter().find(|it| it.addr == last_tried).and_then(|it| it.last_error.as_deref());
+            self.log_failure(&last_tried, failures, error.unwrap_or("unknown"));
+        }
+        let (server, addr) = self.first_to_respond(tries).await?;
         state.servers().begin(&server);
         Some(ReconnectToServer { addr, delay: Some(Duration::ZERO) })
     }
 
-    /// Probes the servers in parallel, whereas the client would wait for each frozen or unreachable server in
+    /// Tests the servers in parallel, whereas the client would wait for each frozen or unreachable server in
     /// turn. Returns the first server that responds, and the address that reached it.
     async fn first_to_respond(&self, tries: Vec<Candidate>) -> Option<(ServerAddr, ServerAddr)> {
         let mut probes = JoinSet::new();
-        for Candidate { server, after, .. } in tries {
+        for Candidate { server, after, needs_test } in tries {
             let this = self.clone();
             probes.spawn(async move {
                 sleep(after).await;
                 let dialer = &this.state.dialer;
+                if !needs_test {
+                    dialer.renew().await;
+                    let address = dialer.fallback(&server).await.unwrap_or_else(|| server.clone());
+                    return (server, address);
+                }
                 let by_name = dialer
                     .wait_for(&server, |count, error| this.log_failure(&server, count, &error.to_string()));
                 let address = tokio::select! {

@@ -17,7 +17,6 @@ use super::advertised::{self, InfoSource};
 use super::dial::Dialer;
 use super::discovery::Discovery;
 use super::event::ConnectionState;
-use super::greeting::KnownSystem;
 use super::lookup::look_up;
 use super::servers::DisconnectReason;
 use super::{ConnectTimeout, Link, round};
@@ -29,8 +28,6 @@ const DISCOVERY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long to stay connected to a server in lame duck mode, so that the alert about it isn't lost during the
 /// failover.
 const LAME_DUCK_STAY: Duration = Duration::from_secs(3);
-/// How many times a configured address is probed, in case it is a load balancer for several servers.
-const BALANCER_TRIES: usize = 6;
 /// How many times to reconnect if a load balancer returns us to the server that we just left.
 const REDIALS_MAX: usize = 16;
 /// A server address saved by an earlier process is forgotten if the cluster doesn't advertise it again within
@@ -89,6 +86,7 @@ impl FailoverHandle {
     pub(super) async fn learn(&self, info: &ServerInfo, source: InfoSource) {
         let is_trusted = advertised::is_trusted(&self.dialer().config, source);
         self.update_pool(if is_trusted { &info.connect_urls } else { &[] }).await;
+        self.dialer().system().record_advertised(&info.connect_urls);
     }
 
     /// Lets the client reconnect to the configured servers, and to these advertised ones.
@@ -98,12 +96,13 @@ impl FailoverHandle {
         // cluster.
         if self.dialer().system().cluster.as_ref().is_some_and(|known| Some(known) != cluster.as_ref()) {
             self.state.servers().forget_learned();
+            self.dialer().system().advertised.clear();
         }
         self.state.servers().set_resolved(self.dialer().resolved.of_several_hosts());
         let mut pool = self.state.servers().learn(advertised);
         let learned = self.state.servers().learned();
-        let addresses = [&self.dialer().config.servers[..], &learned].concat();
-        *self.dialer().system() = KnownSystem { cluster: cluster.clone(), addresses };
+        self.dialer().system().addresses = [&self.dialer().config.servers[..], &learned].concat();
+        self.dialer().system().cluster.clone_from(&cluster);
         if let Some(file) = &self.dialer().servers_file {
             file.save(cluster, &learned);
         }
@@ -205,25 +204,14 @@ impl FailoverHandle {
     where
         F: Future<Output = bool> + Send,
     {
-        let addresses = self.state.servers().with_tries(BALANCER_TRIES);
+        let addresses = self.state.servers().pool();
         let mut probes = JoinSet::new();
-        for (server, tries) in addresses {
+        for server in addresses {
             let (dialer, own, test) =
                 (self.dialer().clone(), self.client.server_info().server_id, test.clone());
             probes.spawn(async move {
-                for _ in 0..tries {
-                    let slow = sleep(dialer.limit);
-                    let there = dialer.clone().probe(server.clone()).await.ok()?;
-                    if there.server_info().server_id != own {
-                        return test(there).await.then_some(server);
-                    }
-                    // Don't retry after a slow probe. The host name's first IP address is probably
-                    // unresponsive, and would delay every retry too.
-                    if slow.now_or_never().is_some() {
-                        break;
-                    }
-                }
-                None
+                let there = dialer.probe_other_server(&server, &own).await?;
+                test(there).await.then_some(server)
             });
         }
         loop {
@@ -275,7 +263,7 @@ impl FailoverHandle {
             // A round-robin load balancer can pick the same server for each of our reconnects if other
             // clients connect in between. An extra connection shifts its rotation.
             if redial % 2 == 1 {
-                self.dialer().clone().probe(server.clone()).await.ok();
+                self.dialer().identify(server).await.ok();
             }
             generation = next;
             self.leave(DisconnectReason::Partitioned, Some(server.clone())).await;

@@ -67,9 +67,12 @@ impl FailoverHandle {
         is_ready: impl Fn(Client) -> F,
     ) -> FirstServer {
         let dialer = &self.state.dialer;
-        let Ok(Ok(there)) = timeout(dialer.config.timeout, dialer.clone().probe(first_server.clone())).await
-        else {
+        if !matches!(timeout(dialer.config.timeout, dialer.identify(first_server)).await, Ok(Ok(_))) {
             return FirstServer::Down;
+        }
+        // A server that responds but doesn't let us in may be overloaded, so it gets the longer backoff.
+        let Ok(Ok(there)) = timeout(dialer.config.timeout, dialer.probe(first_server)).await else {
+            return FirstServer::Unfit;
         };
         if there.server_info().server_id == self.client.server_info().server_id {
             return FirstServer::AlreadyConnected;

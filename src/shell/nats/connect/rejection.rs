@@ -59,7 +59,7 @@ impl FailoverHandle {
             let is_expected = is_expected(&server);
             async move {
                 // Allow one timeout each for the DNS lookup, the `INFO` check and the connection.
-                match timeout(dialer.limit * 3, dialer.clone().probe(server)).await {
+                match timeout(dialer.limit * 3, dialer.probe(&server)).await {
                     Ok(Ok(_)) => Attempt::Accepted,
                     Ok(Err(error)) if diagnose::is_rejection(&error) => Attempt::Rejected,
                     Ok(Err(_)) | Err(_) => Attempt::Failed { is_expected },

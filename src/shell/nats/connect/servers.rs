@@ -17,6 +17,8 @@ const LONG_HEAD_START: Duration = Duration::from_millis(700);
 /// How long the chosen failover target is tried before any other server. Connecting takes several round
 /// trips, and a target in another region must still win the race against a local server.
 const CHOSEN_HEAD_START: Duration = Duration::from_secs(3);
+/// How much each failed attempt delays the server that has failed most often.
+const PENALTY_PER_FAILURE: Duration = Duration::from_millis(500);
 
 /// Why a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +102,16 @@ impl Search {
     fn failures(&self, server: &ServerAddr) -> usize {
         self.tried.iter().find(|(tried, _)| tried == server).map_or(0, |(_, count)| *count)
     }
+
+    /// Returns how long the other servers go first, if this one has failed most often. A nearby server that
+    /// is stalled or at its connection limit still sends `INFO`, so it would win every race otherwise.
+    fn penalty(&self, server: &ServerAddr, known: &[Server]) -> Duration {
+        let (own, all) = (self.failures(server), || known.iter().map(|it| self.failures(&it.addr)));
+        if all().max() != Some(own) || all().min() == Some(own) {
+            return Duration::ZERO;
+        }
+        PENALTY_PER_FAILURE.saturating_mul(u32::try_from(own).unwrap_or(u32::MAX)).min(CHOSEN_HEAD_START)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,10 +134,10 @@ pub(super) struct SearchResult {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
     pub(super) server: ServerAddr,
-    /// The number of failed attempts at this server since the disconnect.
-    pub(super) failures: usize,
     /// The delay before the attempt.
     pub(super) after: Duration,
+    /// Whether the server must send `INFO` on a separate connection before the client tries it.
+    pub(super) needs_test: bool,
 }
 
 impl ServerPool {
@@ -152,13 +164,6 @@ impl ServerPool {
             }
         }
         pool
-    }
-
-    /// Returns each address with the number of times to probe it. A configured address may be a load
-    /// balancer, so it gets `balancer` tries. The others get one.
-    pub(super) fn with_tries(&self, balancer: usize) -> Vec<(ServerAddr, usize)> {
-        let tries = |server: &ServerAddr| if self.given.contains(server) { balancer } else { 1 };
-        self.pool().iter().map(|server| (server.clone(), tries(server))).collect()
     }
 
     /// Adds advertised addresses (`host:port`), using the URL scheme of the current server. Returns the pool.
@@ -269,26 +274,28 @@ impl ServerPool {
         self.search.as_mut()?.unlogged.take()
     }
 
+    /// Returns how many of the client's attempts have failed since the disconnect.
+    pub(super) fn failed_attempts(&self) -> usize {
+        self.search.iter().flat_map(|search| &search.tried).map(|(_, count)| count).sum()
+    }
+
     /// Returns the servers to try in parallel, each with a delay, or `None` before the first connection.
     /// `rejected` is whether the last attempt failed to authenticate.
     ///
     /// The configured servers start first and in order, because the first of them is the local server.
     pub(super) fn next(&self, known: &[Server], rejected: bool) -> Option<Vec<Candidate>> {
         let (current, search) = (self.current.as_ref()?, self.search.as_ref()?);
-        let plan = |server: &ServerAddr, behind: Duration| {
-            let failures = search.failures(server);
-            Candidate { server: server.clone(), failures, after: behind + pause(failures + 1, rejected) }
+        let plan = |server: &ServerAddr, behind: Duration, needs_test| Candidate {
+            server: server.clone(),
+            after: behind + pause(search.failures(server) + 1, rejected),
+            needs_test,
         };
         if let [only] = known {
-            return Some(vec![plan(&only.addr, Duration::ZERO)]);
+            return Some(vec![plan(&only.addr, Duration::ZERO, false)]);
         }
-        // After an odd number of failures, our test connection to this server succeeded but the client's own
-        // attempt failed, so retry once without a test. Otherwise a load balancer that alternates between a
-        // live and a dead server would always give the client the dead one.
-        if search.failures(current) % 2 == 1 {
-            return Some(vec![plan(current, Duration::ZERO)]);
-        }
-        let is_last = |server: &ServerAddr| match &search.wanted {
+        // The target of a failover loses its head start once the retry there has failed too.
+        let wanted = search.wanted.as_ref().filter(|wanted| search.failures(wanted) < 2);
+        let is_last = |server: &ServerAddr| match wanted {
             Some(wanted) => wanted != server,
             None => search.left.as_ref() == Some(server),
         };
@@ -299,9 +306,17 @@ impl ServerPool {
             // first (nats-server `server/server.go`, updateServerINFOAndSendINFOToClients).
             (search.failures(server), is_last(server), given.is_none(), given, Reverse(index))
         });
-        let last_after = if search.wanted.is_some() { CHOSEN_HEAD_START } else { LONG_HEAD_START };
+        let last_after = if wanted.is_some() { CHOSEN_HEAD_START } else { LONG_HEAD_START };
         let planned = servers.into_iter().zip(0_u32..).map(|((_, server), place)| {
-            plan(server, if is_last(server) { last_after } else { HEAD_START * place })
+            // After an odd number of failures, our test of this server succeeded but the client's own attempt
+            // failed, so retry once without a test, unless another server responds first. Otherwise a load
+            // balancer that alternates between a live and a dead server would always give the client the dead
+            // one.
+            if server == current && search.failures(server) % 2 == 1 {
+                return plan(server, (HEAD_START * place).min(LONG_HEAD_START), false);
+            }
+            let behind = if is_last(server) { last_after } else { HEAD_START * place };
+            plan(server, behind + search.penalty(server, known), true)
         });
         Some(planned.collect())
     }
@@ -359,9 +374,35 @@ mod tests {
     fn failed_server_is_retried_once_then_tried_last() {
         let mut servers = connected(&["a", "b"], "a");
         servers.lost(DisconnectReason::Closed, "one");
-        for order in ["a+0 b+100", "a+50", "b+0 a+200"] {
+        for (order, is_retry) in [("a+0 b+100", false), ("b+0 a+150", true), ("b+0 a+1200", false)] {
             assert_eq!(tries(&servers, &["a", "b"]), order);
+            let next = servers.next(&known(&["a", "b"]), false).expect("a search");
+            assert_eq!(next.iter().any(|it| !it.needs_test), is_retry, "{order}");
             servers.begin(&addr("a"));
+        }
+    }
+
+    /// Every server here sends `INFO` and then fails, but any of them could recover at any time.
+    #[test]
+    fn nearby_failing_servers_do_not_starve_distant_one() {
+        let names = ["dead", "near", "other", "far"];
+        for wanted in [None, Some(addr("near"))] {
+            let mut servers = connected(&names, "dead");
+            servers.leave(DisconnectReason::Partitioned, wanted);
+            servers.lost(DisconnectReason::Closed, "one");
+            let mut winners = Vec::new();
+            for _ in 0..200 {
+                let latency =
+                    |it: &Candidate| if it.server == addr("far") && it.needs_test { 1_200 } else { 0 };
+                let next = servers.next(&known(&names), false).expect("a search");
+                let running = next.iter().filter(|it| it.server != addr("dead"));
+                let winner = running.min_by_key(|it| it.after.as_millis() + latency(it)).expect("a winner");
+                servers.begin(&winner.server);
+                winners.push(winner.server.host().to_owned());
+            }
+            let has_all =
+                |window: &[String]| names[1..].iter().all(|name| window.iter().any(|it| it == name));
+            assert!(winners.windows(12).all(has_all), "{winners:?}");
         }
     }
 

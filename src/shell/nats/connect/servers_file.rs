@@ -96,7 +96,11 @@ impl Content {
             Err("it is more than a week old")
         } else {
             let addresses = self.advertised.iter().filter_map(|url| url.parse().ok()).take(LEARNED_MAX);
-            Ok(KnownSystem { cluster: self.cluster, addresses: addresses.collect() })
+            Ok(KnownSystem {
+                cluster: self.cluster,
+                addresses: addresses.collect(),
+                ..KnownSystem::default()
+            })
         }
     }
 }
