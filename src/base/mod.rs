@@ -1,6 +1,7 @@
 //! Basic types that every layer uses: names, timestamps, thresholds and log lines.
 
 pub(crate) mod code;
+pub(crate) mod duration;
 pub(crate) mod log;
 pub mod name;
 pub mod rare;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::duration::parse_duration;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::AlertTable;
 use crate::decide::check::Severity;
@@ -69,7 +70,7 @@ pub(crate) struct InvalidTime;
 
 /// Parses [`HistoryQuery::since`] into nanoseconds since 1970.
 pub(crate) fn since_ns(text: &str, now: Stamp) -> Result<i64, InvalidTime> {
-    let ago = || humantime::parse_duration(text).ok().map(|duration| ago_ns(duration, now));
+    let ago = || parse_duration(text).ok().map(|duration| ago_ns(duration, now));
     parse_wall_ns(text).or_else(ago).ok_or(InvalidTime)
 }
 

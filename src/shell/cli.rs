@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use clap::{Args, FromArgMatches, ValueEnum};
 
+use crate::base::duration::parse_duration;
 use crate::base::rules::Basis;
 use crate::present::status::access;
 use crate::publish::system::SystemId;
@@ -124,7 +125,7 @@ pub struct LifeFlags {
     pub resolve_after: u32,
     /// Reopen the same incident if an alert fires again within this time
     #[arg(long, env = "METAWATCH_FLAP_WINDOW", hide_env_values = true, help_heading = "Alerts")]
-    #[arg(value_name = "DURATION", default_value = "2m", value_parser = humantime::parse_duration)]
+    #[arg(value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
     pub flap_window: Duration,
     /// How often a firing alert is repeated
     #[arg(long, env = "METAWATCH_REMIND", hide_env_values = true, help_heading = "Alerts")]

@@ -365,7 +365,8 @@ impl Driver {
                 }
                 LoopEvent::Publication(report) => self.handle_publisher_report(report).map(Input::Wake),
                 LoopEvent::Request(request) => {
-                    let Some(request) = self.requests.serve_history(request, &self.daemon) else { continue };
+                    let look_up = |query: &_, limit, now| self.daemon.history(query, limit, now);
+                    let Some(request) = self.requests.serve_history(request, look_up) else { continue };
                     let last = self.daemon.current_result(self.clock.now());
                     let alerts = self.daemon.pipeline().alert_table();
                     let waits = self.requests.receive(request, last, self.daemon.epochs(), alerts);

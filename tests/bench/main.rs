@@ -27,7 +27,7 @@ mod pages;
 mod prometheus;
 mod stops;
 mod stress;
-#[expect(dead_code, reason = "the benchmarks only use its random numbers")]
+#[expect(dead_code, reason = "the benchmarks use only a few of its helpers")]
 #[path = "../support/mod.rs"]
 mod support;
 mod tools;
@@ -188,7 +188,7 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
 }
 
 fn duration(option: &str, value: &str) -> Result<Duration, String> {
-    humantime::parse_duration(value).map_err(|error| format!("{option} {value}: {error}"))
+    support::parse_duration(value).map_err(|error| format!("{option} {value}: {error}"))
 }
 
 fn count(option: &str, value: &str) -> Result<usize, String> {

@@ -233,7 +233,7 @@ fn group_interval_exceeds_alertmanager_peer_wait() {
     let help = String::from_utf8([help.stdout, help.stderr].concat()).unwrap();
     let times = |name: &str, text: &str| -> Vec<_> {
         let setting = Regex::new(&format!(r"{name}(\w+)")).unwrap();
-        setting.captures_iter(text).map(|found| humantime::parse_duration(&found[1]).unwrap()).collect()
+        setting.captures_iter(text).map(|found| crate::support::parse_duration(&found[1]).unwrap()).collect()
     };
     let wait = 2 * times("--cluster.peer-timeout=", &help)[0];
     let shortest = times("group_interval: ", &shipped("alertmanager.yml")).into_iter().min().unwrap();
@@ -266,7 +266,7 @@ fn alertmanager_groups_by_alertname() {
 fn alertmanager_repeat_interval_matches_manual() {
     let route = shipped("alertmanager.yml");
     let setting = Regex::new(r"repeat_interval: (\w+)").unwrap().captures(&route).unwrap();
-    let minutes = humantime::parse_duration(&setting[1]).unwrap().as_secs() / 60;
+    let minutes = crate::support::parse_duration(&setting[1]).unwrap().as_secs() / 60;
     assert!(
         shipped("../../docs/planned-stops.md").contains(&format!("until {minutes} minutes")),
         "{minutes}"

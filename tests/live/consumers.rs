@@ -50,8 +50,8 @@ fn accounts(password: &str) -> String {
 }
 
 /// Starts three servers without TLS.
-async fn plain_cluster(advertised: bool) -> Cluster {
-    let layout = Layout { accounts: Some(accounts(PASSWORD)), advertised, ..Layout::cluster(3) };
+async fn plain_cluster(accounts: String, advertised: bool) -> Cluster {
+    let layout = Layout { accounts: Some(accounts), advertised, ..Layout::cluster(3) };
     Cluster::start(layout.version(tested_version().as_deref())).await.unwrap()
 }
 
@@ -257,7 +257,7 @@ async fn rust_pagers_page_when_their_server_freezes() {
 
 #[tokio::test]
 async fn rust_pager_fails_over_to_discovered_server_without_tls() {
-    let mut cluster = plain_cluster(true).await;
+    let mut cluster = plain_cluster(accounts(PASSWORD), true).await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
     let pager = pagers::rust_copies(1, &cluster.url("s3"), "pager");

@@ -1,5 +1,6 @@
 //! Tests the configuration files in `examples/deploy` on real servers.
 
+mod exports;
 mod planned;
 mod rolling_restart;
 mod users;

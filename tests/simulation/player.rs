@@ -136,7 +136,7 @@ pub(crate) fn settings(script: &Script) -> (Rules, AlertRules) {
     let mut rules = Rules { interval: Duration::from_secs(1), ..Rules::default() };
     let mut life = AlertRules::default();
     for (name, value) in &script.settings {
-        let duration = || humantime::parse_duration(value).expect("a duration");
+        let duration = || crate::support::parse_duration(value).expect("a duration");
         match name.as_str() {
             "basis" => rules.basis = if value == "reported" { Basis::Reported } else { Basis::Observed },
             "interval" => rules.interval = duration(),

@@ -10,6 +10,22 @@ use metawatch::pipeline::{Pipeline, Settings};
 use metawatch::rules::Rules;
 use serde_json::Value;
 
+/// Durations that reach exactly 2^64 seconds, on which humantime 2.4 panics.
+pub(crate) const OVERFLOWING_DURATIONS: [&str; 6] = [
+    "18446744073709551615s 1000000000ns",
+    "307445734561825860m 15s 1000ms",
+    "18446744073709551615.5s 0.5s",
+    "18446744 073709 551615s 500ms 500ms",
+    "18446744073709551615s1000ms and more",
+    "18446744073709551615s 1000000000.5ns",
+];
+
+/// Parses a duration that a test or its data has written.
+#[expect(clippy::disallowed_methods, reason = "the library's wrapper is private, and this input is ours")]
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, humantime::DurationError> {
+    humantime::parse_duration(text)
+}
+
 /// Returns the path of a file below `tests/data/`.
 pub(crate) fn path(below: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(below)

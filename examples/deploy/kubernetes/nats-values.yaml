@@ -154,8 +154,10 @@ podTemplate:
       {{- $env := dict "METAWATCH_SERVER" (printf "nats://127.0.0.1:%d,nats://%s:%d" $port .Values.headlessService.name $port) }}
       {{- if .Values.config.nats.tls.enabled }}
         {{- $env = dict "METAWATCH_SERVER" (printf "tls://%s:%d" .Values.service.name $port) }}
-        {{- if not $own.env.METAWATCH_TLSCA }}
-          {{- fail "metawatch: put the servers' CA into the secret, and set metawatch.env.METAWATCH_TLSCA=/etc/metawatch/ca.crt" }}
+        {{- if not (or $own.env.METAWATCH_TLSCA $own.env.METAWATCH_SERVER) }}
+          {{- fail "metawatch: put the servers' CA into the secret, and set metawatch.env.METAWATCH_TLSCA=/etc/metawatch/ca.crt. With a public CA, set metawatch.env.METAWATCH_SERVER=tls://NAME:4222 instead" }}
+        {{- else if not (or $own.env.METAWATCH_TLSCA (regexMatch "(?i)(tls|wss)://" (toString $own.env.METAWATCH_SERVER))) }}
+          {{- fail "metawatch: without METAWATCH_TLSCA, the addresses in metawatch.env.METAWATCH_SERVER must begin with tls://, or the password is not protected" }}
         {{- end }}
       {{- end }}
       {{- if not (or $own.env.METAWATCH_CREDS $own.env.METAWATCH_NKEY) }}

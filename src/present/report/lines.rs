@@ -11,9 +11,9 @@ use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::present::text::line::{Line, Span};
-use crate::publish::event::heartbeat::{ActiveIncident, Status};
+use crate::publish::event::heartbeat::{ActiveIncident, ListDetails, Status};
 use crate::publish::event::incidents::OtherSender;
-use crate::publish::event::{AlertEvent, Heartbeat, Outgoing};
+use crate::publish::event::{AlertEvent, Extended, Heartbeat, Outgoing};
 
 /// An event as printed by `replay` and `listen`.
 #[derive(Serialize)]
@@ -86,12 +86,25 @@ pub fn as_text(event: &AlertEvent, style: Style) -> String {
 /// Formats an incident whose event was missed, and that is known only from a heartbeat:
 /// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  since …`
 pub fn missed_as_text(at: &str, incident: &ActiveIncident, style: Style) -> String {
-    let description = match incident.state {
-        State::Resolved => "resolved, according to the heartbeat (the event was missed)".to_owned(),
-        State::Suspected | State::Firing => {
-            format!("since {}, according to the heartbeat (the event was missed)", incident.since)
+    missed_with_details_as_text(at, incident, &ListDetails::default(), style)
+}
+
+/// Like [`missed_as_text`], but begins with the alert's summary if the heartbeat has one.
+pub(crate) fn missed_with_details_as_text(
+    at: &str,
+    incident: &ActiveIncident,
+    details: &ListDetails,
+    style: Style,
+) -> String {
+    let summary = details.entries.get(&incident.incident).and_then(|entry| entry.summary.as_deref());
+    let news = match (incident.state, summary) {
+        (State::Resolved, _) => "resolved".to_owned(),
+        (State::Suspected | State::Firing, None) => format!("since {}", incident.since),
+        (State::Suspected | State::Firing, Some(summary)) => {
+            format!("{summary} Open since {}", incident.since)
         }
     };
+    let description = format!("{news}, according to the heartbeat (the event was missed)");
     let status = super::Status::of_incident(incident.state, incident.severity);
     incident_as_text(at, incident, &description, status, style)
 }
@@ -102,6 +115,18 @@ pub fn missed_as_json(
     subject: &str,
     incident: &ActiveIncident,
 ) -> Result<String, serde_json::Error> {
+    missed_with_details_as_json(at, subject, incident, &ListDetails::default())
+}
+
+/// Like [`missed_as_json`], but keeps the optional fields that the alert has in the heartbeat.
+pub(crate) fn missed_with_details_as_json(
+    at: &str,
+    subject: &str,
+    incident: &ActiveIncident,
+    details: &ListDetails,
+) -> Result<String, serde_json::Error> {
+    let extra_fields = details.entries.get(&incident.incident).cloned().unwrap_or_default();
+    let incident = Extended { base: incident, extra_fields };
     json::document(&serde_json::json!({ "at": at, "subject": subject, "incident": incident }), false)
 }
 

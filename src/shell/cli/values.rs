@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use crate::base::duration::parse_duration;
 use crate::base::name::is_subject;
 
 pub(crate) fn between(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
-    let duration = humantime::parse_duration(text)
+    let duration = parse_duration(text)
         .map_err(|error| format!("{error}; expected a duration like 500ms, 2s or 15m"))?;
     let shown = humantime::format_duration;
     if duration < min {

@@ -66,10 +66,10 @@ fn print(
         }
         (ListenEvent::Alert { event, .. }, LineFormat::Text) => lines::as_text(&event, out.style()),
         (ListenEvent::Missed { at, subject, incident }, LineFormat::Json) => {
-            lines::missed_as_json(at, subject, incident)?
+            lines::missed_with_details_as_json(at, subject, incident, details)?
         }
         (ListenEvent::Missed { at, incident, .. }, LineFormat::Text) => {
-            lines::missed_as_text(at, incident, out.style())
+            lines::missed_with_details_as_text(at, incident, details, out.style())
         }
         (ListenEvent::Begun { subject, server }, _) => {
             report::note(&format!("listening on {subject} at {server}"));

@@ -166,7 +166,8 @@ pub(crate) async fn listen_with_details(
             Some(message) = alerts.next() => listener.alert(&message, clock.now(), emit),
             Some(message) = heartbeats.next() => {
                 let now = clock.now();
-                let reported = heartbeat(&message);
+                let (reported, details) = (heartbeat(&message), ListDetails::of_payload(&message.payload));
+                let emit = &mut |reported: ListenEvent<'_>| report(reported, &details);
                 if let ListenEvent::Heartbeat(heartbeat) = &reported {
                     let missed = listener.heartbeat(heartbeat, now, emit);
                     let records = if missed.is_empty() { Vec::new() } else { fetch(&mut history, prefix).await };
@@ -177,7 +178,7 @@ pub(crate) async fn listen_with_details(
                         }
                     }
                 }
-                report(reported, &ListDetails::of_payload(&message.payload));
+                emit(reported);
             }
             () = wait_until(over) => {
                 let enough = options.count.is_none() && listener.alerts_reported > 0;
@@ -197,7 +198,7 @@ async fn fetch(link: &mut Option<FailoverHandle>, prefix: &str) -> Vec<IncidentR
     let reply = query_watcher::<HistoryReply>(failover_handle, subject, body).await;
     if matches!(reply, Err(NoResponse::NoPermission)) {
         let hint = format!("allow this user to publish to {prefix}.alerts, and subscribe to its inbox");
-        tracing::warn!(hint, "cannot query the watchers, so missed alerts will have no summary");
+        tracing::warn!(hint, "cannot query the watchers, so missed alerts will lack their details");
         *link = None;
     }
     reply.map(|excerpt| excerpt.incidents).unwrap_or_default()

@@ -78,6 +78,20 @@ impl EndpointKind {
         matches!(self, Self::View | Self::Alerts | Self::Check)
     }
 
+    /// Validates a request's body. Returns a query if the request needs a fresh list of streams.
+    fn parse(self, body: &[u8]) -> Result<Option<AssetQuery>, ServiceError> {
+        match self {
+            Self::Impact => AssetQuery::impact(body).map(Some),
+            Self::OkToStop => AssetQuery::ok_to_stop(body).map(Some),
+            Self::View | Self::Alerts | Self::Check | Self::History => {
+                is_valid_body(body).then_some(None).ok_or_else(|| ServiceError {
+                    code: 400,
+                    why: "a request must be empty or a small JSON object".into(),
+                })
+            }
+        }
+    }
+
     /// Returns the hint for a response that exceeds `max_payload`.
     fn too_large_hint(self) -> &'static str {
         match self {
@@ -454,17 +468,10 @@ impl EndpointTask {
                 responses: self.responses.clone(),
                 error_counts: self.policy.error_counts.clone(),
             };
-            match (self.kind, &self.rounds) {
-                (EndpointKind::Impact, Some(rounds)) => {
-                    rounds.push(AssetQuery::impact(&message.payload), incoming)
-                }
-                (EndpointKind::OkToStop, Some(rounds)) => {
-                    rounds.push(AssetQuery::ok_to_stop(&message.payload), incoming)
-                }
-                _ if !is_valid_body(&message.payload) => {
-                    incoming.respond(service_error(400, "a request must be empty or a small JSON object"));
-                }
-                _ => {
+            match (self.kind.parse(&message.payload), &self.rounds) {
+                (Err(malformed), _) => incoming.respond(Err(malformed)),
+                (Ok(Some(query)), Some(rounds)) => rounds.push(query, incoming),
+                (Ok(_), _) => {
                     if let Err(error) = self.request_sender.try_send(incoming) {
                         error.into_inner().respond(service_error(429, BUSY));
                     }
@@ -543,5 +550,8 @@ fn overview<'a>(result: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a>
 #[deprecated(note = "use `Request`")]
 pub type Asked = Request;
 
+#[path = "../../../tests/fuzz/parsers/requests.rs"]
+#[cfg(all(feature = "cli", any(test, fuzzing)))]
+pub(crate) mod fuzz;
 #[cfg(test)]
 mod tests;

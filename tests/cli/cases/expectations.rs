@@ -101,7 +101,9 @@ impl Expectation {
             ["check", "says"] => Rule::CheckSays(words()),
             ["view", "says"] => Rule::ViewSays(words()),
             ["must"] => Rule::Must(exact(), Duration::MAX),
-            ["within", limit] => Rule::Must(exact(), humantime::parse_duration(limit).expect("a duration")),
+            ["within", limit] => {
+                Rule::Must(exact(), crate::support::parse_duration(limit).expect("a duration"))
+            }
             ["never"] => Rule::Never(exact()),
             ["event", "says"] => Rule::EventSays(words()),
             ["never", "says"] => Rule::NeverSays(words()),

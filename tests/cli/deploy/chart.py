@@ -27,6 +27,11 @@ def listener(name, login):
     return {"config": {**release()["config"], name: {"enabled": True, "merge": {"authorization": login}}}}
 
 
+def with_tls(**variables):
+    config = {**release()["config"], "nats": {"tls": {"enabled": True, "secretName": "tls"}}}
+    return {"config": config, "metawatch": {"env": variables}}
+
+
 ACCEPTED = {
     "a single server": {"config": {"jetstream": {"enabled": True}}},
     "lists of its own": release(
@@ -48,6 +53,8 @@ REFUSED = {
     "an operator": release({"operator": "a.b.c"}),
     "an include": release({"auth$include": "auth.conf"}),
     "your own values": {},
+    "the servers' CA": with_tls(),
+    "must begin with tls://": with_tls(METAWATCH_SERVER="nats.example:4222"),
 }
 
 
@@ -89,6 +96,11 @@ for number, (name, own) in enumerate(ACCEPTED.items()):
     assert pod["containers"][0]["env"].pop()["name"] == "METAWATCH_PASSWORD", name
     del pod["volumes"][-2:], after["PodMonitor", "nats-metawatch"]
     assert after == before, name
+
+for variables in ({"METAWATCH_SERVER": "tls://nats.example:4222"}, {"METAWATCH_TLSCA": "/etc/metawatch/ca.crt"}):
+    pod = objects(helm(with_tls(**variables), VALUES, "-"))["StatefulSet", "nats"]["spec"]["template"]["spec"]
+    found = {it["name"]: it["value"] for it in pod["containers"][-1]["env"] if re.search("SERVER|TLS", it["name"])}
+    assert found == {"METAWATCH_SERVER": "tls://nats:4222", **variables}, found
 
 refusals = [(words, helm(own, VALUES, "-")) for words, own in REFUSED.items()]
 for unfit in (None, "null", "prod east", "x" * 65):

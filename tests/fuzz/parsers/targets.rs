@@ -15,6 +15,7 @@ use metawatch::wire::{self, Changes, Reject, Templates, decode_jsz};
 
 use super::samples::{self, SECOND};
 use super::{Target, assets};
+use crate::shell::nats::service::fuzz as requests;
 use crate::support::pipeline;
 
 /// All fuzz targets.
@@ -34,6 +35,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "aux_states", samples: assets::documents, run: assets::document },
     Target { name: "peers", samples: samples::peer_messages, run: peer_messages },
     Target { name: "events", samples: samples::events, run: event },
+    Target { name: "requests", samples: requests::samples, run: requests::run },
     Target { name: "words", samples: || WORDS.map(Into::into).into(), run: word },
     Target { name: "flags", samples: || FLAGS.map(Into::into).into(), run: flags },
 ];

@@ -175,7 +175,7 @@ async fn tlsfirst_hint_names_handshake_first() {
     let mut server = Server::new();
     let certificates = Certificates::new(&server);
     server.start(&format!("tls {{ {} }}", certificates.server)).await;
-    let flags = ConnectFlags { tlsfirst: true, tlsca: Some(certificates.ca.into()), ..server.flags() };
+    let flags = ConnectFlags { tlsfirst: true, tlsca: Some(certificates.ca), ..server.flags() };
     fails("INFO before TLS", flags, FailureKind::Tls, "not TLS", "handshake_first").await;
 }
 

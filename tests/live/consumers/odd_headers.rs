@@ -15,10 +15,11 @@ use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 use super::pagers::{self, PASSWORD, Pagers};
-use super::plain_cluster;
+use super::{accounts, plain_cluster};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::fixtures::BINARY;
+use crate::fixtures::accounts::with_service_exports;
 use crate::fixtures::commands::{connect, eventually};
 use crate::fixtures::forward::{Forwarder, Mock};
 
@@ -69,7 +70,7 @@ async fn wait_for_subscribers(admin: &Client, subject: &str, count: usize, conte
 
 #[tokio::test]
 async fn crash_still_pages_after_odd_headers_on_every_subject() {
-    let mut cluster = plain_cluster(false).await;
+    let mut cluster = plain_cluster(with_service_exports(&accounts(PASSWORD)), false).await;
     let (url, dir) = (cluster.url("s1"), cluster.dir());
     let (admin, receiver) = (connect(&url, "admin").await, Mock::default());
     let commands = pagers::from_environment(&[
@@ -103,6 +104,9 @@ async fn crash_still_pages_after_odd_headers_on_every_subject() {
     for expected in ["$SRV.PING", "metawatch.alerts", "metawatch.alert.>", "$SYS.SERVER.*.SHUTDOWN"] {
         assert!(subjects.contains_key(expected), "{expected} is not in {subjects:#?}");
     }
+
+    let app = async_nats::ConnectOptions::with_user_and_password("app".into(), PASSWORD.into());
+    app.connect(&url).await.unwrap().request("metawatch.alerts", "".into()).await.expect("the export works");
 
     for (what, header) in HEADERS {
         send(&url, ("app", PASSWORD), "metawatch.alerts", header).await;

@@ -66,7 +66,7 @@ impl Script {
     /// Parses the time to the next epoch and the number of epochs: `5s`, `+500ms`, `…` or `…×10`.
     pub(crate) fn time(&mut self, word: &str, now: Duration, first: bool) -> Result<(Duration, u32), String> {
         let duration =
-            |text: &str| humantime::parse_duration(text).map_err(|error| format!("{text}: {error}"));
+            |text: &str| crate::support::parse_duration(text).map_err(|error| format!("{text}: {error}"));
         let (word, epochs) = match word.split_once('×') {
             Some((word, epochs)) => (word, epochs.parse().map_err(|error| format!("{epochs}: {error}"))?),
             None => (word, 1),
@@ -276,7 +276,7 @@ fn set_load(server: &mut Server, field: &str, reported: &str) -> Result<(), Stri
     let sized = units.iter().find_map(|(unit, bytes)| {
         reported.strip_suffix(unit)?.parse::<u64>().ok().map(|amount| amount * bytes)
     });
-    let duration = humantime::parse_duration(reported).ok().filter(|_| field == "snapshot");
+    let duration = crate::support::parse_duration(reported).ok().filter(|_| field == "snapshot");
     let value = match (sized, duration) {
         _ if reported == "nothing" => {
             server.load.remove(field);
@@ -294,7 +294,7 @@ fn set_load(server: &mut Server, field: &str, reported: &str) -> Result<(), Stri
 fn apply_row_clause(group: &mut Group, reporter: &str, peer: &str, words: &[&str]) -> Result<(), String> {
     let millis = |word: &str| -> Result<i64, String> {
         let (sign, word) = word.strip_prefix('-').map_or((1, word), |word| (-1, word));
-        let duration = humantime::parse_duration(word).map_err(|error| format!("{word}: {error}"))?;
+        let duration = crate::support::parse_duration(word).map_err(|error| format!("{word}: {error}"))?;
         Ok(sign * i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
     };
     let mut listing = |change: &dyn Fn(&mut PeerRow)| group.edit_row(reporter, peer, change);

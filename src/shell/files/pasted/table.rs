@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::Unusable;
 use super::cells::{cell, cells, is_border, is_bottom_border};
+use crate::base::duration::parse_duration;
 use crate::base::name::{Name, PeerId};
 
 pub(super) const TITLE: &str = "RAFT Meta Group Information";
@@ -151,7 +152,7 @@ pub(super) fn active_ns(text: &str, is_current: bool) -> Option<i64> {
         "0.00s" => Some(i64::from(is_current)),
         _ => {
             let (sign, digits) = text.strip_prefix('-').map_or((1, text), |digits| (-1, digits));
-            let duration = humantime::parse_duration(&digits.replace(['µ', 'μ'], "u")).ok()?;
+            let duration = parse_duration(&digits.replace(['µ', 'μ'], "u")).ok()?;
             Some(sign * i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
         }
     }

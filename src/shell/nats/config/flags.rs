@@ -71,7 +71,7 @@ pub struct ConnectFlags {
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "NAME"))]
     pub connection_name: Option<String>,
     /// How long to wait for a connection [default: 5s] [env: METAWATCH_TIMEOUT, NATS_TIMEOUT]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "DURATION", value_parser = humantime::parse_duration))]
+    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "DURATION", value_parser = crate::base::duration::parse_duration))]
     pub timeout: Option<Duration>,
 }
 

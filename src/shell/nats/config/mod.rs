@@ -28,6 +28,7 @@ pub use secret::{Env, Secret, SecretSource};
 pub(crate) use secret::{reason, resolve_secret, unreadable};
 pub(crate) use shown::shown_path;
 
+use crate::base::duration::parse_duration;
 use crate::base::name::is_subject;
 use crate::shell::failure::Failure;
 use crate::tools::doctor::rights::SHIPPED_INBOX;
@@ -367,7 +368,7 @@ impl Layers<'_> {
 
     fn timeout(&self) -> Result<Duration, Failure> {
         let parse = |written: ConfigValue<'_>| {
-            let parsed = humantime::parse_duration(written.value).ok().filter(|timeout| !timeout.is_zero());
+            let parsed = parse_duration(written.value).ok().filter(|timeout| !timeout.is_zero());
             parsed.ok_or_else(|| {
                 invalid(written.name, "is not a duration", "use a value such as 5s, 500ms or 1m")
             })

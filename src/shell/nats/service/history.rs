@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::{BUSY, EndpointKind, Request, Requests, service_error, to_json};
-use crate::publish::history::HistoryQuery;
-use crate::watcher::daemon::Daemon;
+use crate::base::stamp::Stamp;
+use crate::publish::history::{HistoryQuery, HistoryReply, InvalidTime};
 
 /// The rate limit for history requests, whose replies aren't cached and can be large.
 const REPLIES_PER_SECOND: u32 = 16;
@@ -23,8 +23,13 @@ pub(in crate::shell) fn request(prefix: &str, query: &HistoryQuery) -> (String, 
 }
 
 impl Requests {
-    /// Responds to a history request. Any other request is returned to the caller.
-    pub(in crate::shell) fn serve_history(&mut self, incoming: Request, daemon: &Daemon) -> Option<Request> {
+    /// Responds to a history request. Any other request is returned to the caller. `look_up` gets the query,
+    /// the size limit of the reply, and the current time.
+    pub(in crate::shell) fn serve_history(
+        &mut self,
+        incoming: Request,
+        look_up: impl FnOnce(&HistoryQuery, usize, Stamp) -> Result<HistoryReply, InvalidTime>,
+    ) -> Option<Request> {
         let query = match (incoming.kind, serde_json::from_slice(&incoming.body)) {
             (EndpointKind::Alerts, Ok(HistoryEnvelope { history })) => Ok(history),
             (EndpointKind::History, _) if incoming.body.trim_ascii().is_empty() => {
@@ -39,7 +44,7 @@ impl Requests {
         self.history_rate = (second, before + 1);
         let response = match query {
             _ if before >= REPLIES_PER_SECOND => service_error(429, BUSY),
-            Ok(query) => match daemon.history(&query, incoming.limit, now) {
+            Ok(query) => match look_up(&query, incoming.limit, now) {
                 Ok(excerpt) => to_json(&excerpt),
                 Err(error) => service_error(400, &format!("since: {error}")),
             },

@@ -111,6 +111,19 @@ pub(super) struct ServiceError {
     pub(super) why: String,
 }
 
+impl ServiceError {
+    /// Returns the headers and the body of the reply.
+    pub(super) fn to_message(&self) -> (HeaderMap, Bytes) {
+        // Escape the error, which may quote the request. Repeat it in the body, because `nats req --raw`
+        // doesn't show headers.
+        let (why, mut headers) = (printable(&self.why), HeaderMap::new());
+        let body = serde_json::json!({"error": {"code": self.code, "description": why}}).to_string();
+        headers.insert("Nats-Service-Error", &*why);
+        headers.insert("Nats-Service-Error-Code", self.code.to_string().as_str());
+        (headers, body.into())
+    }
+}
+
 /// A request and its reply.
 pub(super) type Response = (PendingRequest, Result<Bytes, ServiceError>);
 
@@ -236,15 +249,9 @@ pub(super) async fn deliver(policy: ReplyPolicy, clock: Clock, mut responses: mp
         let span = pending.span;
         let sent = match response {
             Ok(body) => client.publish(pending.reply, body).await,
-            Err(ServiceError { code, why }) => {
-                let mut headers = HeaderMap::new();
-                // Escape the error, which may quote the request. Repeat it in the body, because
-                // `nats req --raw` doesn't show headers.
-                let why = printable(&why);
-                let body = serde_json::json!({"error": {"code": code, "description": why}}).to_string();
-                headers.insert("Nats-Service-Error", &*why);
-                headers.insert("Nats-Service-Error-Code", code.to_string().as_str());
-                client.publish_with_headers(pending.reply, headers, body.into()).await
+            Err(error) => {
+                let (headers, body) = error.to_message();
+                client.publish_with_headers(pending.reply, headers, body).await
             }
         };
         if let Err(error) = sent {

@@ -62,23 +62,17 @@ pub(super) struct RequestQueue {
 }
 
 impl RequestQueue {
-    pub(super) fn push(&self, query: Result<AssetQuery, ServiceError>, request: Request) {
-        let rejected = match query {
-            Err(malformed) => Err(malformed),
-            Ok(_) if self.options.every.is_none() => service_error(
-                501,
-                "this watcher does not list streams (--inventory off); run the command instead",
-            ),
-            Ok(query) if query.names_assets() && !self.options.names => service_error(
-                403,
-                "this watcher hides accounts and streams (--no-asset-names); omit them from the request",
-            ),
-            Ok(query) => {
-                let Err(full) = self.waiting.try_send((query, request)) else { return };
-                return full.into_inner().1.respond(service_error(429, BUSY));
-            }
-        };
-        request.respond(rejected);
+    pub(super) fn push(&self, query: AssetQuery, request: Request) {
+        if self.options.every.is_none() {
+            let why = "this watcher does not list streams (--inventory off); run the command instead";
+            request.respond(service_error(501, why));
+        } else if query.names_assets() && !self.options.names {
+            let why =
+                "this watcher hides accounts and streams (--no-asset-names); omit them from the request";
+            request.respond(service_error(403, why));
+        } else if let Err(full) = self.waiting.try_send((query, request)) {
+            full.into_inner().1.respond(service_error(429, BUSY));
+        }
     }
 }
 
