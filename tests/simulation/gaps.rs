@@ -217,6 +217,16 @@ impl Queue {
     }
 
     fn ok_to_stop(&self, strict: bool, random: &mut Random) -> GateDecision {
+        self.ok_to_stop_with_stale(None, strict, random)
+    }
+
+    /// `stale` is a server that is still catching up in the first snapshot, and what it has at that time.
+    fn ok_to_stop_with_stale(
+        &self,
+        stale: Option<(usize, &Self)>,
+        strict: bool,
+        random: &mut Random,
+    ) -> GateDecision {
         let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3])]);
         let stop = StopRequest {
             servers: vec!["s1".to_owned()],
@@ -229,8 +239,9 @@ impl Queue {
             world.changes.clear();
             if matches!(request, GateRequest::Lists(..) | GateRequest::Sample(..)) {
                 for server in 0..3 {
-                    self.after(ms * self.rate / 1_000 + random.below(self.skew + 1) as u64)
-                        .report(server, world);
+                    let current = self.after(ms * self.rate / 1_000 + random.below(self.skew + 1) as u64);
+                    let stale = stale.filter(|(behind, _)| *behind == server && ms == 0);
+                    stale.map_or(&current, |(_, queue)| queue).report(server, world);
                 }
                 ms = (ms + 50).max(1_100);
             }
@@ -328,6 +339,30 @@ fn only_documented_gaps_go_undetected() {
         print_line(&format!("strict {strict}: {counts:?}"));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// A restarted replica catches up between the two snapshots, and may drop some of the messages that it has
+/// missed. It must be judged as if it had caught up before the call.
+#[test]
+fn gap_that_forms_between_snapshots_is_detected() {
+    let mut refusals = 0;
+    for seed in seeds(40, 600) {
+        let mut random = Random::new(seed);
+        let mut queue =
+            Queue { gaps: Default::default(), leftovers: Default::default(), ..Queue::random(&mut random) };
+        let (server, stopped_at) = (1 + random.below(2), up_to(&mut random, queue.last - 1));
+        // A server leads no consumer right after its restart.
+        queue.consumers.iter_mut().for_each(|consumer| consumer.leader = STOPPING);
+        let stale = Queue { last: stopped_at, ..queue.clone() };
+        let dropped = up_to(&mut random, queue.last - stopped_at) * u64::from(!random.one_in(4));
+        queue.gaps[server] =
+            (stopped_at + 1..=stopped_at + dropped).filter(|seq| queue.is_awaited(*seq)).collect();
+        let outcome =
+            queue.judge(false, &queue.ok_to_stop_with_stale(Some((server, &stale)), false, &mut random));
+        assert!(outcome < Outcome::FalseOk, "seed {seed}: {outcome:?} after {stopped_at} for {queue:?}");
+        refusals += usize::from(outcome == Outcome::RefusedForGap);
+    }
+    assert!(refusals > 0);
 }
 
 /// Returns an interest stream with one consumer, which filters on `order.*` and reads nothing.

@@ -219,19 +219,29 @@ impl<'a> Pair<'a> {
     fn is_clearly_complete(&self) -> bool {
         let all = || self.listed.into_iter().chain(self.samples.iter().filter_map(|it| self.counts(it)));
         let other_front = all().map(|(_, other)| other.front()).max().unwrap_or(0);
+        // A replica can get a gap while it catches up, so its counts clear it only once it has every sequence
+        // of the earlier snapshot.
+        let target = self.listed[0].0.last.max(self.listed[0].1.last);
+        let has_caught_up = |(own, _): &(ReplicaCounts, ReplicaCounts)| own.last >= target;
         let twice = |equal: fn(&(ReplicaCounts, ReplicaCounts)) -> bool| {
-            self.is_listed_twice && self.listed.iter().all(equal)
+            self.is_listed_twice && all().filter(has_caught_up).take(2).filter(equal).count() == 2
         };
         let holds_the_rest = |(own, _): &(ReplicaCounts, ReplicaCounts)| {
             !own.has_interior_deletes() && (self.front_is_expiring() || other_front >= own.front())
         };
+        // If new messages only replace old ones, as in a busy KV bucket, the count doesn't depend on when a
+        // server replies.
+        let count = self.listed[0].1.messages;
+        let only_overwrites =
+            self.listed.iter().all(|(own, other)| [own.messages, other.messages] == [count; 2]);
         // In a queue, equal counts don't rule out a gap: the other replica may just have applied more acks,
         // which lowers its count too.
         let agree = self.before.settings.retention == Retention::Limits
-            && all().any(|(own, other)| (own.last, own.messages) == (other.last, other.messages));
+            && (only_overwrites
+                || all().any(|(own, other)| (own.last, own.messages) == (other.last, other.messages)));
         agree
-            || other_front > self.listed[0].0.last
-            || self.listed.iter().any(holds_the_rest)
+            || other_front > target
+            || self.listed.iter().any(|counts| has_caught_up(counts) && holds_the_rest(counts))
             || twice(|(own, other)| own.messages == other.messages)
             || twice(|(own, other)| own.removed() == other.removed())
     }
@@ -330,7 +340,10 @@ impl<'a> Pair<'a> {
 
     /// Returns how many messages with a per-message TTL one server may have removed before the other.
     fn expired_in_a_step(&self) -> u64 {
-        let [(then, _), (now, _)] = self.listed;
+        // Measure the replica that was ahead, because whatever a replica skips while it catches up also counts
+        // as removed.
+        let was_behind = self.listed[0].0.last < self.listed[0].1.last;
+        let [then, now] = self.listed.map(|(own, other)| if was_behind { other } else { own });
         let removed =
             if self.before.settings.has_ttls { now.removed().saturating_sub(then.removed()) } else { 0 };
         let in_a_step =
