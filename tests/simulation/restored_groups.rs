@@ -266,9 +266,45 @@ fn restart_on_another_system_leaves_no_page() {
             sites.replace_servers(new);
             for _ in 0..2 {
                 sites.restart_with_retired(&[]);
-                sites.apply("");
-                assert!(sites.pages.is_empty(), "{new}, {faults}: {:?}", sites.pages);
+                // A hub that keeps its cluster name is still our system, so its leaf site is missed.
+                sites.expect_pages(if new == same_cluster { &[EDGE_IS_LOST] } else { &[] });
             }
+        }
+    }
+}
+
+/// After a power failure in the hub, the first server to respond is a replacement with a new name.
+#[test]
+fn new_hub_server_keeps_page_of_lost_site_open() {
+    for (version, alone_for) in [("2.10", 3), ("2.15", 3), ("2.14", 45)] {
+        for (domain, edge) in [
+            ("domain hub ", EDGE),
+            ("", EDGE),
+            ("", EDGE_WITHOUT_DOMAIN),
+            ("", "group a b c leader a version 2.15 cluster edge"),
+            ("", "group s1 s2 s3 leader s1 version 2.15 cluster edge"),
+        ] {
+            let hub = |third| format!("group h1 h2 {third} leader h1 version {version} {domain}cluster hub");
+            let mut sites = Sites::new([&hub("h3"), edge]);
+            sites.lose(1);
+            sites.expect_pages(&[EDGE_IS_LOST]);
+            let incident = sites.pages.keys().next().unwrap().clone();
+            sites.replace_servers(&hub("h4"));
+            sites.restart_watcher(60);
+            for clause in ["h1 crashed", "h2 crashed", "h4 names nobody"] {
+                sites.script.apply(clause).unwrap();
+            }
+            for second in 0..60 {
+                if second == alone_for {
+                    sites.replace_servers(&hub("h4"));
+                }
+                sites.poll();
+                assert!(sites.pages.contains_key(&incident), "{}, {edge}: {second} s", hub("h4"));
+            }
+            sites.restart_watcher(60);
+            sites.expect_pages(&[EDGE_IS_LOST]);
+            assert!(sites.script.header(edge));
+            sites.expect_pages(&[]);
         }
     }
 }

@@ -50,17 +50,26 @@ impl History {
         self.retirements.listed.contains(key) && self.group(key).is_none()
     }
 
-    /// Discards the restored groups if a meta group responds, but none of their servers does.
+    /// Discards the restored groups if a meta group responds, but none of their servers does. If the new
+    /// servers are in the cluster of a saved group, discards only that group.
     pub(in crate::observe::view) fn discard_replaced_groups(&mut self, epoch: &EpochData) {
         self.retirements.newly_replaced.clear();
         if epoch.replies.is_empty() || self.retirements.unverified.is_empty() {
             return;
         }
-        let saved = std::mem::take(&mut self.retirements.unverified);
-        let is_other_system = epoch.replies.iter().any(|reply| reply.jetstream.meta().is_some())
+        let mut saved = std::mem::take(&mut self.retirements.unverified);
+        let are_all_new = epoch.replies.iter().any(|reply| reply.jetstream.meta().is_some())
             && !epoch.replies.iter().any(|reply| saved.iter().any(|group| group.has_member(&reply.server)));
-        if !is_other_system {
+        if !are_all_new {
             return;
+        }
+        // New servers in one of our clusters are still our system, so its other sites must keep paging.
+        let has_new_servers =
+            |group: &SavedGroup| epoch.replies.iter().any(|reply| group.has_cluster_of(&reply.server));
+        if saved.iter().any(has_new_servers) {
+            let sites: Vec<_> = saved.extract_if(.., |group| !has_new_servers(group)).collect();
+            // A new server without a leader is assigned to its domain's only group, which must not be a site.
+            saved.retain(|group| sites.iter().all(|site| site.domain != group.domain));
         }
         for SavedGroup { key, .. } in saved {
             if self.group(&key).is_none_or(|group| group.first_heard.is_none()) {
@@ -113,7 +122,8 @@ impl History {
         if !retirements.newly_replaced.is_empty() {
             let names: Vec<String> = retirements.newly_replaced.iter().map(ToString::to_string).collect();
             let text = format!(
-                "forgetting the saved meta groups ({}), because the responding servers belong to another system",
+                "forgetting the saved meta groups ({}), because the responding servers are new or belong to \
+                 another system",
                 join_some(names)
             );
             lines.push(Line::warn(text).hint("check --server, unless you have replaced the cluster"));

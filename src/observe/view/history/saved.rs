@@ -168,6 +168,11 @@ impl SavedGroup {
             && self.peers.iter().any(|peer| !peer.outside && peer.name.as_ref() == Some(&server.name))
     }
 
+    /// Whether a server is in one of this group's clusters and in its domain, whatever its own name is.
+    pub(super) fn has_cluster_of(&self, server: &Server) -> bool {
+        self.domain == server.domain && self.clusters.contains(&server.cluster)
+    }
+
     pub(super) fn shares_cluster_with(&self, other: &Self) -> bool {
         self.clusters.iter().any(|cluster| other.clusters.contains(cluster))
     }
