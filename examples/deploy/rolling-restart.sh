@@ -15,7 +15,7 @@
 #   KEEP_MESSAGES=0       allow the loss of R1 streams and consumers with memory storage
 #   IGNORE='LAB APP/TMP'  accounts and streams that may lose their quorum or their messages
 #
-# Interest streams with memory storage can lose messages in a restart, so read `metawatch explain interest` first.
+# Interest streams can lose messages in a restart, so read `metawatch explain interest` first.
 #
 # The script exits at the first step that fails. It takes no lock, so don't run it twice at the same time.
 set -euf

@@ -176,18 +176,18 @@ impl<'a> StopReport<'a> {
         if blocks(|it| it.has_gap) {
             Some(
                 "NATS never repairs a replica that is missing messages. See \
-                 `metawatch explain rebuild`. If you skip the stream with --ignore ACCOUNT/STREAM, \
+                 `metawatch explain rebuild`. If you skip the stream with --ignore 'ACCOUNT/STREAM', \
                  those MESSAGES CAN BE LOST, and consumers can skip them.",
             )
         } else if blocks(|it| it.broken) {
             Some(
                 "Waiting may not fix this. See `metawatch explain META_107`. You can skip a stream \
-                 with --ignore ACCOUNT[/STREAM], but it may then lose its quorum or its messages.",
+                 with --ignore 'ACCOUNT[/STREAM]', but it may then lose its quorum or its messages.",
             )
         } else if blocks(|it| it.loses_messages && it.quorum.because.is_empty()) {
             Some(
                 "Scale these up to three replicas (see `metawatch explain scale`), or accept the \
-                 loss with --ignore ACCOUNT/STREAM.",
+                 loss with --ignore 'ACCOUNT/STREAM'.",
             )
         } else {
             self.decision.changing.iter().any(|it| it.may_have_holes).then_some(

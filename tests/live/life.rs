@@ -13,6 +13,8 @@ use system::System;
 enum Topology {
     /// The cluster `main`, with this JetStream domain.
     Single(&'static str),
+    /// The cluster `main`, which metawatch reaches through addresses that can move, like DNS names.
+    BehindNames,
     /// The cluster `main` as a hub, and the leaf domain `edge`.
     WithLeaf,
 }
@@ -34,6 +36,14 @@ enum Step {
     SignalWatchers(&'static str),
     /// Starts a separate cluster with this domain, and restarts metawatch with its addresses.
     SwitchToNewCluster(&'static str),
+    /// Follows the manual's steps for replacing a cluster, while the old one keeps running. From here on,
+    /// nothing may page until the final crash loop.
+    Replace {
+        servers: [&'static str; 3],
+        cluster: &'static str,
+    },
+    /// Makes two servers crash repeatedly, and waits for the page.
+    CrashLoop,
     /// Starts the stopped leaf site with this cluster name and domain.
     RenameLeaf(&'static str),
     /// Starts one server of the stopped leaf site without a cluster.
@@ -92,6 +102,14 @@ rows! {
 
 rows! {
     #[ignore = "one of the long tests"]
+    replace_cluster_that_has_an_alert: Single(""), 3,
+        [CrashLoop, Replace { servers: NEW_NAMES, cluster: "green" }];
+    replace_cluster_with_same_names: Single(""), 3,
+        [Replace { servers: SAME_NAMES, cluster: "main" }];
+    replace_cluster_behind_dns_names: BehindNames, 3,
+        [Replace { servers: NEW_NAMES, cluster: "green" }];
+    replace_hub_and_move_its_site: WithLeaf, 3,
+        [Replace { servers: NEW_NAMES, cluster: "green" }, ExpectLog("6 of 6 servers")];
     blue_green_with_late_watcher: Single(""), 3,
         [StopWatchers(1), SwitchToNewCluster(""), StartWatchers("")];
     blue_green_to_new_domain_with_open_alerts: Single("blue"), 3,

@@ -68,12 +68,15 @@ async def leaf_domain(hub: Servers) -> AsyncIterator[Servers]:
 async def remove_dead_peers_in_both_domains(operator: Operator) -> None:
     hub = operator.servers
     await operator.add_server()
-    async with leaf_domain(hub) as edge:
+    positions = operator.application.expecting_positions(operator.streams("LIMITS")[0], except_on="s3")
+    async with leaf_domain(hub) as edge, positions:
         await hub.stop("s3", signal.SIGKILL)
         await operator.application.writes_again()
         async with operator.protecting_interest_streams():
+            await operator.raise_surviving_consumers("s3")
             await request(hub, "$JS.API.SERVER.REMOVE", '{"peer":"s3"}')
             await operator.gate("--any")
+        await operator.restore_consumers()
         await expect_peers(edge, *ALL)
         await edge.stop("s2", signal.SIGKILL)
         await request(edge, "$JS.API.SERVER.REMOVE", json.dumps({"peer_id": S2_ID}))

@@ -456,15 +456,30 @@ async def recover_from_an_empty_group(operator: Operator) -> None:
     await operator.refill_from_survivor(unprotected=RECENT[-1:])
 
 
+def rebuild_command(start: str, account: str, stream: str) -> str:
+    """Returns a command of the `rebuild` procedure, filled in as an operator would."""
+    manual = (Path(__file__).parents[2] / "docs/procedures.md").read_text()
+    command = re.findall(f"{start} [^&\n]*", manual.split("## rebuild:")[1])[0]
+    values = {"STORE_DIR": "s3", "BACKUP_DIR": ".", "ACCOUNT": account, "NAME": stream}
+    return re.sub("|".join(values), lambda found: values[found[0]], command)
+
+
 async def rebuild_a_replica(operator: Operator) -> None:
+    servers, application = operator.servers, operator.application
+    # Without quotes, the shell would take this name for an empty variable.
+    mqtt = "$MQTT_msgs"
+    await application.insist(f"STREAM.CREATE.{mqtt}", {"name": mqtt, "subjects": ["mqtt"], "num_replicas": 3})
+    await application.client.request("mqtt", b"kept", 10)
     async with operator.protecting_interest_streams(), operator.protecting_consumers():
         account = await operator.account_directory(operator.streams()[0])
+        for start in ("nats server stream-check", "du -sh"):
+            if mqtt not in await servers.run(rebuild_command(start, account, mqtt)):
+                raise Failed(f"{start} does not show {mqtt}")
         await operator.gate("s3 --keep-messages")
-        await operator.servers.stop("s3")
-        for stream in operator.streams():
-            if stream.storage == "file":
-                await operator.servers.run(f"mv s3/jetstream/{account}/streams/{stream.name} .")
-        await operator.servers.start("s3")
+        await servers.stop("s3")
+        for name in (mqtt, *(stream.name for stream in operator.streams() if stream.storage == "file")):
+            await servers.run(rebuild_command("mv", account, name))
+        await servers.start("s3")
         await operator.gate("--any")
 
 

@@ -43,6 +43,8 @@ spec:
             - name: METAWATCH_CONNECTION_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: METAWATCH_SERVER, value: "nats://nats:4222" }
+            # For TLS, use tls:// above. With a private CA, add it to the Secret and uncomment this line.
+            # - { name: METAWATCH_TLSCA, value: /etc/metawatch/ca.crt }
             - { name: METAWATCH_INBOX_PREFIX, value: _METAWATCH }
             # Credentials are read on every connection attempt, so you don't need to restart after updating the Secret.
             # To use a credentials file or an NKey from the Secret, replace these two with METAWATCH_CREDS or METAWATCH_NKEY.

@@ -39,6 +39,8 @@ spec:
           args: [listen]
           env:
             - { name: METAWATCH_SERVER, value: "nats://nats:4222" }
+            # For TLS, use tls:// above. With a private CA, add it to the Secret and uncomment this line.
+            # - { name: METAWATCH_TLSCA, value: /etc/metawatch/ca.crt }
             - { name: METAWATCH_INBOX_PREFIX, value: _METAWATCH }
             # To use a credentials file or an NKey from the Secret, replace these two with METAWATCH_CREDS or METAWATCH_NKEY.
             - { name: METAWATCH_USER, value: metawatch }

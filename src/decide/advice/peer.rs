@@ -30,11 +30,13 @@ pub struct PeerCase<'a> {
     pub diagnosis: &'a [Diagnosis],
 }
 
-/// A [`PeerCase`] with additional information from the stream inventory.
+/// A [`PeerCase`] with what is known about the cost of removing the peer.
 pub(super) struct PeerAdviceInput<'a> {
     pub(super) peer: &'a PeerCase<'a>,
     /// Describes the streams and consumers that removing the peer would lose.
     pub(super) losses: Option<&'a str>,
+    /// Whether a remaining server may run a version on which a removal resets R1 consumers.
+    pub(super) may_reset_consumers: bool,
 }
 
 impl<'a> Deref for PeerAdviceInput<'a> {
@@ -106,10 +108,24 @@ impl PeerAdviceInput<'_> {
         }
     }
 
+    /// A dead host closes no connections, so it looks like a frozen or unreachable server.
+    fn start_host(&self) -> Advice {
+        instruct(format!(
+            "if the host of {} is down, start it. If it is gone for good, see `metawatch explain lost-store` to \
+             replace the server, or `metawatch explain remove` to carry on without it",
+            self.shown()
+        ))
+    }
+
     /// Advises removing the peer if `condition` applies, and states what the removal costs.
     fn remove(&self, condition: &str) -> Advice {
         let cost = "Its R1 streams lose their messages permanently, and it cannot rejoin for 5 minutes";
-        let care = "Read `metawatch explain remove` first, and remove one peer at a time";
+        let resets = if self.may_reset_consumers {
+            "Before nats-server 2.15, the removal can also reset R1 consumers on the other servers. "
+        } else {
+            ""
+        };
+        let care = format!("{resets}Read `metawatch explain remove` first, and remove one peer at a time");
         if !self.can_agree {
             return instruct(format!(
                 "{condition}, this peer can be removed later. That needs a quorum, so bring the others back \
@@ -141,7 +157,7 @@ impl PeerAdviceInput<'_> {
 /// Returns the advice for a peer that is or may be offline. A diagnosis that a server reported takes
 /// precedence over `cause`.
 pub fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
-    advise(cause, &PeerAdviceInput { peer: case, losses: None })
+    advise(cause, &PeerAdviceInput { peer: case, losses: None, may_reset_consumers: true })
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "with any other cause, its server may run")]
@@ -174,8 +190,10 @@ pub(super) fn advise(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advic
         CauseKind::CrashedOrUnreachable if input.name.is_none() => vec![list(), input.start()],
         CauseKind::CrashedOrUnreachable => vec![
             list(),
+            input.start_host(),
             instruct(format!(
-                "check on its host whether {shown} is running. If not, read its log and start it again"
+                "if the host is up, check there whether {shown} is running. If not, read its log and start it \
+                 again"
             )),
             instruct(format!(
                 "if it is running, wait while its log shows `Starting restore`. Otherwise, check the \
@@ -221,8 +239,9 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
             raft(),
         ],
         CauseKind::FrozenOrPartitioned => vec![
+            input.start_host(),
             instruct(format!(
-                "check on its host whether {shown} is running, suspended, or waiting for its disk"
+                "if the host is up, check there whether {shown} is running, suspended, or waiting for its disk"
             )),
             instruct(format!(
                 "if it is running normally, check the network between {shown} and the other servers"

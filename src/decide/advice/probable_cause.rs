@@ -18,6 +18,7 @@ use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, Probab
 use crate::decide::diagnosis::Diagnosis;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
 use crate::observe::wire::has_rescue;
+use crate::observe::wire::version::removal_resets_consumers;
 
 /// The inputs for choosing advice, besides the check result.
 #[derive(Clone, Copy)]
@@ -249,7 +250,12 @@ fn of_peer(cause: CauseKind, peer: &PeerView, context: AdviceContext<'_>) -> Vec
             || group.unagreed_removal.as_ref().is_some_and(|held| held.lacks.contains(&peer.id)),
         diagnosis,
     };
-    peer::advise(cause, &peer::PeerAdviceInput { peer: &case, losses })
+    // The version of a peer that doesn't respond is unknown, so it counts as old.
+    let may_reset_consumers =
+        group.peers.iter().filter(|other| other.id != peer.id).any(|other| {
+            other.load.as_ref().is_none_or(|load| removal_resets_consumers(load.version.as_str()))
+        });
+    peer::advise(cause, &peer::PeerAdviceInput { peer: &case, losses, may_reset_consumers })
 }
 
 fn of_group(cause: CauseKind, context: AdviceContext<'_>) -> Vec<Advice> {

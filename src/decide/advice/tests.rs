@@ -112,7 +112,12 @@ fn peer_removal_command_targets_own_meta_group() {
 #[test]
 fn advises_network_check_if_offline_peer_responds() {
     let about = |answers| for_peer(CauseKind::FrozenOrPartitioned, &PeerCase { answers, ..case() });
-    assert!(about(false)[0].action.starts_with("check on its host whether s3 is running"));
+    let silent = about(false);
+    assert!(
+        silent[0].action.starts_with("if the host of s3 is down")
+            && silent[0].action.contains("gone for good")
+    );
+    assert!(silent[1].action.contains("whether s3 is running"));
     let advice = about(true);
     assert!(advice.iter().all(|advice| !advice.action.contains("host")), "{advice:?}");
     assert!(advice[0].action.contains("network between it and the leader"), "{advice:?}");

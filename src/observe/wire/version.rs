@@ -102,6 +102,12 @@ pub(crate) fn keeps_stale_voters(text: &str) -> bool {
     numbers(text).is_none_or(|it| it < (2, 15, 0))
 }
 
+/// Whether removing a peer can reset R1 consumers on the other servers. We measured that on 2.10.25, 2.12.8 and
+/// 2.14.6, but not on 2.15.3.
+pub(crate) fn removal_resets_consumers(text: &str) -> bool {
+    numbers(text).is_none_or(|it| it < (2, 15, 0))
+}
+
 /// Whether a crash on this version brings back messages that a rollup removed, even without a per-subject
 /// limit. We measured that on 2.10.25, but not on 2.11.11, 2.12.8 or 2.15.3.
 pub(crate) fn undoes_rollups(text: &str) -> bool {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
 use crate::decide::advice::Advice;
 use crate::decide::check::{Cause, CauseKind, Severity};
@@ -19,7 +20,7 @@ use crate::present::report::style::{Style, folded};
 use crate::present::report::{CheckReport, Report, open_alerts, text};
 use crate::present::table::{self, Shown};
 use crate::simulation::player::{BEGIN_NS, Script};
-use crate::support::pipeline;
+use crate::support::{pipeline, pipeline_with};
 
 /// The pipeline of a simulated watcher or command.
 pub(super) struct Observer {
@@ -228,6 +229,25 @@ fn lowering_quorum_is_advised_only_from_nats_2_15() {
             advice.len() > 2 && advice.iter().any(Advice::is_rescue) == is_offered,
             "{version}: {advice:?}"
         );
+    }
+}
+
+#[test]
+fn removal_advice_warns_of_consumer_resets_before_nats_2_15() {
+    for (version, warns) in [("2.10", true), ("2.14", true), ("2.15", false)] {
+        let mut system = System::on(version, &[]);
+        let rules = Rules {
+            ghost_after: Duration::from_secs(10),
+            ..system.watcher.pipeline.settings().rules.clone()
+        };
+        system.watcher.pipeline = pipeline_with(rules, Default::default());
+        for clause in ["all well", "s3 crashed"] {
+            system.script.apply(clause).unwrap();
+            (0..20).for_each(|_| system.poll());
+        }
+        let advice = system.alerts().remove(0).explanation.advice;
+        let removal = advice.iter().find(|step| step.action.contains("remove this peer")).expect("a removal");
+        assert_eq!(removal.action.contains("reset R1 consumers on the other servers"), warns, "{version}");
     }
 }
 

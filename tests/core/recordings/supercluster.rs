@@ -44,8 +44,7 @@ fn alerts_about_healthy_servers_blame_silent_host() {
         ("super-answering_bystander-2.12.8", "w1", ["e2", "s2"]),
     ] {
         let about = notifications(recording);
-        let (headline, step) =
-            (format!("{host} is offline"), format!("check on its host whether {host} is running"));
+        let (headline, step) = (format!("{host} is offline"), format!("if the host of {host} is down"));
         assert_says(&about(host)[0], &headline, &step, "frozen_or_partitioned");
         for server in bystanders {
             let [event] = &about(server)[..] else { panic!("{server}: {:#?}", about(server)) };

@@ -1,6 +1,9 @@
 //! The servers, watchers and forwarder on which a row's steps run.
 
+mod replacement;
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -9,6 +12,7 @@ use tokio::time::sleep;
 use super::{Step, Topology};
 use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
+use crate::cluster::slow_auth::{Backend, Frontend};
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout, Node, tested_version};
 use crate::fixtures::BINARY;
@@ -21,6 +25,10 @@ const QUIET_FOR: Duration = Duration::from_secs(36);
 
 pub(super) struct System {
     cluster: Cluster,
+    /// A cluster that was replaced but still runs, and the number of pages before the replacement.
+    replaced: Option<(Cluster, usize)>,
+    /// The movable address of each server in `main`, if the topology has them.
+    names: Vec<(Arc<Backend>, Frontend)>,
     /// The servers that metawatch connects to.
     main: [&'static str; 3],
     /// `None` for a watcher that is stopped.
@@ -47,17 +55,24 @@ impl System {
         let leaf = nodes(LEAF, "edge", "edge").map(|node| Node { leaf_of: Some("main".into()), ..node });
         let nodes = match topology {
             Topology::Single(domain) => nodes(main, "main", domain).into(),
+            Topology::BehindNames => nodes(main, "main", "").into(),
             Topology::WithLeaf => [nodes(main, "main", "hub"), leaf].concat(),
         };
         let mut system = Self {
             cluster: start_cluster(nodes).await,
+            replaced: None,
+            names: Vec::new(),
             main,
             watchers: (0..watchers).map(|_| None).collect(),
             forwarder: None,
-            pagerduty: Mock::default(),
+            pagerduty: Mock { records_quiet: true, ..Mock::default() },
             state: tempfile::tempdir().unwrap(),
             paged: Vec::new(),
         };
+        if let Topology::BehindNames = topology {
+            let backends = main.map(|name| Backend::new(&system.cluster.url(name)));
+            system.names = backends.map(|it| (Arc::clone(&it), Frontend::start(&[it]).unwrap())).into();
+        }
         system.add_streams(50).await;
         system.start_watchers("").await;
         system.restart_forwarder().await;
@@ -66,7 +81,10 @@ impl System {
     }
 
     fn urls(&self) -> String {
-        self.main.map(|name| self.cluster.url(name)).join(",")
+        if self.names.is_empty() {
+            return self.main.map(|name| self.cluster.url(name)).join(",");
+        }
+        self.names.iter().map(|(_, name)| name.url.as_str()).collect::<Vec<_>>().join(",")
     }
 
     fn servers(&self, cluster: &str) -> [&'static str; 3] {
@@ -96,6 +114,11 @@ impl System {
                 self.watchers.iter().flatten().for_each(|it| it.signal(name).unwrap())
             }
             Step::SwitchToNewCluster(domain) => self.switch_to_new_cluster(domain).await,
+            Step::Replace { servers, cluster } => self.replace_cluster(servers, cluster).await,
+            Step::CrashLoop => {
+                self.expect_crash_loop_to_page_and_block().await;
+                self.paged.push("META_103");
+            }
             Step::RenameLeaf(name) => {
                 self.start_changed(&LEAF, |node| (node.cluster, node.domain) = (name.into(), name.into()));
             }
@@ -233,16 +256,22 @@ impl System {
 
     /// Returns the check and the summary of each alert that is open at PagerDuty.
     async fn open_pages(&self) -> Vec<Value> {
-        let mut open = BTreeMap::new();
+        self.pages().await.0
+    }
+
+    /// Returns the open pages, and all pages so far.
+    async fn pages(&self) -> (Vec<Value>, Vec<Value>) {
+        let (mut open, mut all) = (BTreeMap::new(), Vec::new());
         for (_, event) in self.pagerduty.sent(0).await {
             let (key, payload) = (event["dedup_key"].to_string(), &event["payload"]);
             if event["event_action"] == "trigger" {
-                open.insert(key, json!({"class": payload["class"], "summary": payload["summary"]}));
+                let page = json!({"class": payload["class"], "summary": payload["summary"]});
+                all.extend(open.insert(key, page.clone()).is_none().then_some(page));
             } else {
                 open.remove(&key);
             }
         }
-        open.into_values().collect()
+        (open.into_values().collect(), all)
     }
 
     async fn expect_pages(&self, are_expected: impl Fn(&[Value]) -> bool) {
@@ -256,7 +285,10 @@ impl System {
     pub(super) async fn expect_healthy(&self) {
         self.expect_pages(<[_]>::is_empty).await;
         sleep(QUIET_FOR).await;
-        let pages = self.open_pages().await;
+        let (mut pages, mut all) = self.pages().await;
+        if let Some((_, earlier)) = self.replaced {
+            pages.extend(all.split_off(earlier));
+        }
         assert!(pages.is_empty(), "{pages:#?}\n{:#?}", self.log_lines());
         let (code, report) = run_json(&self.urls(), ADMIN, "check").await;
         assert_eq!(code, 0, "{}\n{:#?}", report["summary"], self.log_lines());

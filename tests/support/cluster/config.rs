@@ -246,7 +246,7 @@ fn gateways(layout: &Layout, node: &Node, ports: &[(String, Ports)]) -> String {
     )
 }
 
-fn leafs(layout: &Layout, node: &Node, ports: &[(String, Ports)]) -> String {
+pub(super) fn leafs(layout: &Layout, node: &Node, ports: &[(String, Ports)]) -> String {
     if let Some(hub) = &node.leaf_of {
         let hubs: Vec<u16> = layout
             .nodes

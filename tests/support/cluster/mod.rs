@@ -179,6 +179,12 @@ impl Cluster {
         lines.clone_into(&mut self.layout.extra);
     }
 
+    /// Returns the `leafnodes` block of a server's configuration.
+    pub fn leaf_settings(&self, name: &str) -> String {
+        let node = self.layout.nodes.iter().find(|node| node.name == name).expect("a known server");
+        config::leafs(&self.layout, node, &self.ports)
+    }
+
     /// Returns the directory in which a server stores a stream of the account APP.
     pub fn stream_dir(&self, name: &str, stream: &str) -> PathBuf {
         self.dir.path().join(name).join("js/jetstream/APP/streams").join(stream)

@@ -15,7 +15,7 @@ use super::background::Background;
 /// A server behind the proxy.
 #[derive(Debug, Default)]
 pub struct Backend {
-    address: String,
+    address: Mutex<String>,
     cost: Mutex<Duration>,
     started: AtomicUsize,
     waiting: AtomicUsize,
@@ -23,7 +23,12 @@ pub struct Backend {
 
 impl Backend {
     pub fn new(url: &str) -> Arc<Self> {
-        Arc::new(Self { address: url.replace("nats://", ""), ..Self::default() })
+        Arc::new(Self { address: url.replace("nats://", "").into(), ..Self::default() })
+    }
+
+    /// Sends new connections to another server, as a changed DNS record does.
+    pub fn move_to(&self, url: &str) {
+        *self.address.lock().expect("nobody panics here") = url.replace("nats://", "");
     }
 
     /// Sets the time that an authentication takes if no other one is running, and resets the count.
@@ -97,7 +102,8 @@ impl Frontend {
             let mut rotation = backends.iter().cycle();
             while let Ok((client, _)) = listener.accept().await {
                 for backend in rotation.by_ref().take(backends.len()) {
-                    if let Ok(server) = TcpStream::connect(&backend.address).await {
+                    let address = backend.address.lock().expect("nobody panics here").clone();
+                    if let Ok(server) = TcpStream::connect(address).await {
                         tokio::spawn(Arc::clone(backend).relay(client, server));
                         break;
                     }
