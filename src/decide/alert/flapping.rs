@@ -14,8 +14,8 @@ use crate::base::stamp::Stamp;
 use crate::decide::check::{CauseKind, Finding, Severity};
 use crate::observe::view::{GroupView, History};
 
-/// How long the peer or group of a flapping alert must stay healthy before the alert resolves. It is short
-/// enough to resolve within a minute even if another watcher takes over and restarts the timer.
+/// How long the peer or group of a flapping alert must stay healthy before the alert resolves. A watcher that
+/// takes over continues the timer, so that the alert still resolves within a minute of the recovery.
 const HEALTHY_MIN: Duration = Duration::from_secs(30);
 
 impl Alert {

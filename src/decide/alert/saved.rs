@@ -79,6 +79,9 @@ pub struct SavedAlert {
     awaits_replicas: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_paged_before: bool,
+    /// Since when the peer or group of an open, flapping alert has been healthy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    healthy_since_ns: Option<i64>,
     /// The supercluster root cause, such as an unreachable cluster, that the alert's last event named.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::base::if_known")]
     attribution: Option<Attribution>,
@@ -137,6 +140,10 @@ impl SavedAlert {
             quorum_incident: alert.quorum_incident().map(str::to_owned),
             awaits_replicas: alert.awaits_replicas,
             has_paged_before: alert.has_paged_before,
+            healthy_since_ns: alert
+                .healthy_since
+                .filter(|_| alert.has_paged_before && alert.is_open())
+                .map(Stamp::wall_ns),
             attribution: alert.attribution.announced.clone(),
         }
     }
@@ -219,7 +226,7 @@ impl SavedAlert {
             diagnosis: self.diagnosis,
             followed_up: self.asked.into_iter().collect(),
             clear_epochs: 0,
-            healthy_since: None,
+            healthy_since: self.healthy_since_ns.filter(|wall_ns| *wall_ns >= self.since_ns).map(at),
             has_paged_before: self.has_paged_before,
             resolution_published: self.end_is_told && self.seq > 1,
             shown: now,
