@@ -19,7 +19,7 @@ jobs:
     timeout-minutes: 90
     # .ci/run installs Debian's packages as root. The tests leave children behind, which --init reaps.
     container:
-      image: rust:1-bookworm
+      image: rust:1.95.0-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v5
@@ -41,15 +41,5 @@ jobs:
           echo /opt/python/bin >>"$GITHUB_PATH"
       - run: bash .ci/run
 
-  # This needs the database of RustSec, and can fail without any change of ours. So it is no part of .ci/run.
   advisories:
-    runs-on: ubuntu-latest
-    timeout-minutes: 20
-    container:
-      image: rust:1-bookworm
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - run: cargo install --debug --locked cargo-deny@0.19.0
-      - run: cargo deny --locked check --config .ci/deny.toml advisories
+    uses: ./.github/workflows/advisories.yml

@@ -14,6 +14,7 @@ mod planned;
 pub(crate) mod releases;
 mod usage;
 mod verdicts;
+mod version;
 
 use metawatch::name::PeerId;
 use serde_json::{Value, json};

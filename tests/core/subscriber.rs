@@ -114,14 +114,17 @@ fn crate_docs_list_example_dependencies() {
     let read = |file| read_to_string(format!("{}/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
     let page = read("src/lib.rs") + &read("examples/subscriber.rs");
     let crates = |text: &str, pattern| -> Vec<(String, String)> {
-        let line =
-            regex::Regex::new(&format!(r#"(?m)^{pattern}([\w-]+) = (?:\{{ version = )?"([\d.]+)""#)).unwrap();
-        line.captures_iter(text).map(|it| (it[1].replace('-', "_"), format!("{}.", &it[2]))).collect()
+        let entry = regex::Regex::new(pattern).unwrap();
+        entry.captures_iter(text).map(|it| (it[1].replace('-', "_"), format!("{}.", &it[2]))).collect()
     };
-    let (listed, mut used) = (crates(&page, "//! "), crates(&read("Cargo.toml"), ""));
+    let listed = crates(&page, r#"(?m)^//! ([\w-]+) = (?:\{ version = )?"([\d.]+)""#);
+    // The lock file has the version that we test, even if the manifest allows a range.
+    let locked = crates(&read("Cargo.lock"), r#"name = "([\w-]+)"\s+version = "([\d.]+)"#);
+    let mut used = crates(&read("Cargo.toml"), r#"(?m)^([\w-]+) = (?:\{ version = )?"([^"]+)""#);
     used.retain(|(name, _)| page.contains(&format!("{name}::")));
-    assert!(!used.is_empty());
-    for (name, version) in used {
+    assert!(used.iter().any(|(name, _)| name == "async_nats"), "{used:?}");
+    for (name, _) in used {
+        let (_, version) = locked.iter().rfind(|it| it.0 == name).unwrap();
         assert!(listed.iter().any(|it| it.0 == name && version.starts_with(&it.1)), "{name} {version}");
     }
 }
