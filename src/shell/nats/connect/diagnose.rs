@@ -193,8 +193,8 @@ const PLAIN_HINT: &str = "the server probably does not use TLS, so either enable
 /// Returns the hint for a server that responded to the TLS handshake in plain text.
 fn not_tls_hint(server: &ServerAddr, config: &ConnectConfig) -> &'static str {
     if config.tls.first && !server.is_websocket() {
-        "--tlsfirst needs handshake_first in the server's tls block, so either set it there, or use tls:// \
-         without --tlsfirst"
+        "the server does not use TLS from the first byte, so either set handshake_first in its tls block, or \
+         use tls:// without --tlsfirst"
     } else {
         PLAIN_HINT
     }
