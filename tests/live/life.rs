@@ -32,7 +32,8 @@ enum Step {
         cluster: &'static str,
     },
     /// Sends the watchers a signal. If they are suspended during a rebuild, they find a cluster that already
-    /// has a leader, as when addresses move.
+    /// has a leader, as when addresses move. A watcher that polls the new servers sooner can take them for the
+    /// old group, and then warns that its streams are lost.
     SignalWatchers(&'static str),
     /// Starts a separate cluster with this domain, and restarts metawatch with its addresses.
     SwitchToNewCluster(&'static str),
@@ -124,8 +125,9 @@ rows! {
         [StopOneByOne("main"), StopWatchers(3), Rebuild { servers: NEW_NAMES, cluster: "main" },
          StartWatchers("")];
     rebuild_with_new_names_and_late_watcher: Single(""), 3,
-        [StopWatchers(1), StopOneByOne("main"), Rebuild { servers: NEW_NAMES, cluster: "main" },
-         ExpectNoPage, StartWatchers("")];
+        [StopWatchers(1), StopOneByOne("main"), SignalWatchers("STOP"),
+         Rebuild { servers: NEW_NAMES, cluster: "main" }, SignalWatchers("CONT"), ExpectNoPage,
+         StartWatchers("")];
     site_gets_new_cluster_name_and_domain: WithLeaf, 3,
         [Crash("edge"), RenameLeaf("lyon"), ExpectPage("META_101"), Retire("edge")];
     site_shrinks_to_standalone_server: WithLeaf, 3,
