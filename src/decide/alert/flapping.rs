@@ -14,8 +14,7 @@ use crate::base::stamp::Stamp;
 use crate::decide::check::{CauseKind, Finding, Severity};
 use crate::observe::view::{GroupView, History};
 
-/// How long the peer or group of a flapping alert must stay healthy before the alert resolves. A watcher that
-/// takes over continues the timer, so that the alert still resolves within a minute of the recovery.
+/// How long the peer or group of a flapping alert must stay healthy before the alert resolves.
 const HEALTHY_MIN: Duration = Duration::from_secs(30);
 
 impl Alert {
@@ -29,6 +28,12 @@ impl Alert {
     /// flapping.
     pub(crate) fn settled_since(&self) -> Option<Stamp> {
         self.healthy_since.filter(|_| !self.is_open() && self.has_settled(self.last_event_at))
+    }
+
+    /// Returns since when a flapping peer has been healthy, so that a takeover doesn't delay the resolution. A
+    /// lost quorum's timer starts again instead, because its page may be the only one for an offline peer.
+    pub(super) fn timer_to_hand_over(&self) -> Option<Stamp> {
+        self.healthy_since.filter(|_| self.has_paged_before && self.is_open() && self.identity.peer.is_some())
     }
 
     pub(super) fn has_settled(&self, now: Stamp) -> bool {

@@ -79,7 +79,7 @@ pub struct SavedAlert {
     awaits_replicas: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_paged_before: bool,
-    /// Since when the peer or group of an open, flapping alert has been healthy.
+    /// Since when the peer of an open, flapping alert has been healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     healthy_since_ns: Option<i64>,
     /// The supercluster root cause, such as an unreachable cluster, that the alert's last event named.
@@ -140,10 +140,7 @@ impl SavedAlert {
             quorum_incident: alert.quorum_incident().map(str::to_owned),
             awaits_replicas: alert.awaits_replicas,
             has_paged_before: alert.has_paged_before,
-            healthy_since_ns: alert
-                .healthy_since
-                .filter(|_| alert.has_paged_before && alert.is_open())
-                .map(Stamp::wall_ns),
+            healthy_since_ns: alert.timer_to_hand_over().map(Stamp::wall_ns),
             attribution: alert.attribution.announced.clone(),
         }
     }
