@@ -297,7 +297,7 @@ fn judge(
         Expected::Offline(_) => (&PAGERS[..], PAGES_MAX),
         // Each side of a partition pages once, and in a full partition every host is a side.
         Expected::QuorumLost => (&PAGERS[..], site.size()),
-        // A missing route is only a warning, and of the three receivers only the webhook gets warnings.
+        // A missing route is only a warning, and only the webhook gets every warning.
         Expected::RouteMissing => (&["webhook"][..], 0),
         Expected::EitherOf(_) => (&[][..], PAGES_MAX),
         Expected::Nothing => (&[][..], 0),

@@ -174,7 +174,8 @@ impl Received {
                 let labels = &alert["labels"];
                 self.fire(
                     key,
-                    true,
+                    // The shipped route sends some warnings to `notice`, which wakes nobody.
+                    body["receiver"] != "notice",
                     [&labels["alertname"], &labels["peer"], &alert["annotations"]["summary"]],
                 );
             }
