@@ -51,4 +51,7 @@ jobs:
           GH_TOKEN: ${{ github.token }}
         run: |
           awk -v version="${GITHUB_REF_NAME#v}" '$1 == "##" { own = $2 == version; next } own' CHANGELOG.md >notes.md
+          # The release page has only this section, so a link to another one, such as a security notice, needs a full URL.
+          files=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME
+          sed -i -e 's|](#|](CHANGELOG.md#|g' -e "s|](\([^):]*\))|]($files/\1)|g" notes.md
           gh release create "$GITHUB_REF_NAME" publish/* --verify-tag --title "metawatch ${GITHUB_REF_NAME#v}" --notes-file notes.md
