@@ -10,6 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::failover::{start, wait_for_text};
 use super::{Server, tested_version};
+use crate::cluster::capacity::Slot;
 use crate::cluster::{Cluster, Layout, Mode, User};
 use crate::support::skipped;
 
@@ -227,9 +228,11 @@ async fn partition_with_advertised_names(version: &str, partition: Mode) {
     if !can_mount_hosts() {
         return;
     }
-    let signed = rcgen::generate_simple_self_signed(["all.test".to_owned()]).unwrap();
-    let cert = place.write("cert.pem", &signed.cert.pem());
-    let key = place.write("key.pem", &signed.signing_key.serialize_pem());
+    // The failover must finish before the watcher reports a lost quorum, even on a busy machine. To keep its
+    // handshakes cheap, use P-256, and don't let each of them read the certificates in `SSL_CERT_DIR`.
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    let signed = rcgen::CertificateParams::new(["all.test".to_owned()]).unwrap().self_signed(&key).unwrap();
+    let (cert, key) = (place.write("cert.pem", &signed.pem()), place.write("key.pem", &key.serialize_pem()));
     let layout = Layout { advertised: true, ..layout().version(Some(version)).proxied() };
     let mut cluster = Cluster::start(layout).await.unwrap();
     cluster.names().iter().for_each(|name| cluster.kill(name).unwrap());
@@ -256,7 +259,7 @@ async fn partition_with_advertised_names(version: &str, partition: Mode) {
     }
     let command = |place: &Server, words: &str| {
         let mut command = with_hosts(place, &format!("{words} --server tls://all.test:{port}"));
-        command.env("SSL_CERT_FILE", &cert);
+        command.env("SSL_CERT_FILE", &cert).env_remove("SSL_CERT_DIR");
         command
     };
     let state = place.home.path().join("state");
@@ -286,5 +289,6 @@ async fn advertised_names_with_silent_routes() {
 /// A server whose routes are closed advertises only itself, so `check` never learns the other names.
 #[tokio::test]
 async fn advertised_names_with_closed_routes() {
+    let _core = Slot::whole_core().await;
     partition_with_advertised_names("2.15.1", Mode::Reset).await;
 }
