@@ -236,7 +236,8 @@ class Site:
     async def rollout(self):
         old = set(self.uids().values())
         await self.begin_rollout()
-        await until("the rollout", lambda: self.all_ready() and old.isdisjoint(self.uids().values()), 900)
+        # The controller's backoff alone can take 1,000 seconds (client-go, DefaultTypedControllerRateLimiter).
+        await until("the rollout", lambda: self.all_ready() and old.isdisjoint(self.uids().values()), 1300)
 
     async def drain(self, server="nats-2"):
         self.note(f"the drain of {server} begins")

@@ -81,6 +81,30 @@ async def cure_by_hand(site):
     await until("the rollout", lambda: site.all_ready() and set(uids.values()).isdisjoint(site.uids().values()), 600)
 
 
+async def retry_after_backoff(site):
+    """After many refusals, a rollout waits even though the gate is open, until the StatefulSet is annotated."""
+
+    async def retry():
+        await site.kubectl("annotate", "statefulset", "nats", "--overwrite", f"retried={time.time_ns()}")
+
+    await site.install_guard()
+    uids = site.uids()
+    await site.reconnect_without("nats-0")
+    site.break_server("nats-0", "cut off")
+    await until("a closed gate", lambda: not site.gate_is_open())
+    await site.begin_rollout()
+    # The controller retries after about 20 and 41 seconds. Refusals between those make its next wait the longest.
+    await stays("the rollout waits", lambda: site.uids() == uids, 25)
+    for _ in range(10):
+        await retry()
+    await stays("a retry does not bypass the guard", lambda: site.uids() == uids, 25)
+    site.mend()
+    await until("an open gate", site.gate_is_open)
+    await stays("the controller backs off", lambda: site.uids() == uids)
+    await retry()
+    await until("the first restart", lambda: site.uids() != uids, 60)
+
+
 async def scale_to_zero(site):
     """The gate holds the last servers until the guard is switched off."""
     await site.install_guard()
@@ -161,7 +185,14 @@ async def everything(kubelet, options):
             results.setdefault((arguments[0], bool(arguments[2]), arguments[1]), []).append(result)
         return True
 
-    promises = (warn_after_ten_minutes, install_break_and_remove, drain_a_server_with_the_gate, cure_by_hand, scale_to_zero)
+    promises = (
+        warn_after_ten_minutes,
+        install_break_and_remove,
+        drain_a_server_with_the_gate,
+        cure_by_hand,
+        retry_after_backoff,
+        scale_to_zero,
+    )
     attempts = [attempt(promise.__name__.replace("_", "-"), promise) for promise in promises]
     faults = [FAULTS[number % len(FAULTS)] for number in range(options.rounds)] + [None] * (options.rounds // 3)
     for (number, fault), action, guarded in itertools.product(enumerate(faults), ("rollout", "drain"), (True, False)):
