@@ -334,7 +334,7 @@ impl AlertTable {
             let bad = finding.verdict.is_bad();
             let identity = Identity::of(finding);
             if bad && has_room && !self.alerts.contains_key(&identity) {
-                transitions.extend(self.open(&identity, finding, now, &about));
+                transitions.extend(self.open(&identity, finding, now, rules, &about));
             }
             let Some(alert) = self.alerts.get_mut(&identity) else { continue };
             alert.shown = now;

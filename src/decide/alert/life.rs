@@ -36,10 +36,14 @@ impl Alert {
         finding: &Finding,
         since: Stamp,
         now: Stamp,
+        rules: &AlertRules,
         about: SubjectInfo,
     ) -> Self {
+        // A peer can stay silent after its alert has resolved, for example behind a missing route. A later
+        // incident then has the same start time, and subscribers would drop its events if it had the same ID.
+        let may_have_had_incident = identity.peer.is_some() && now.since(since) > rules.flap_window;
         Self {
-            incident: incident_id(&identity, since),
+            incident: incident_id(&identity, if may_have_had_incident { now } else { since }),
             identity,
             sequence: 0,
             // This is a placeholder. `apply_result` sets the real state right after the alert is created.

@@ -8,7 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{ALERTS_MAX, Alert, AlertTable, EpochCoverage, Identity, Reason, SubjectInfo, Transition};
+use super::{
+    ALERTS_MAX, Alert, AlertRules, AlertTable, EpochCoverage, Identity, Reason, SubjectInfo, Transition,
+};
 use crate::base::name::Name;
 use crate::base::rules::UNSHOWN_MAX;
 use crate::base::stamp::Stamp;
@@ -173,6 +175,7 @@ impl AlertTable {
         identity: &Identity,
         finding: &Finding,
         now: Stamp,
+        rules: &AlertRules,
         about: impl Fn(&Identity) -> SubjectInfo,
     ) -> Option<Transition> {
         let mut resolution = None;
@@ -188,7 +191,7 @@ impl AlertTable {
         }
         let since = self.groups.opened(&identity.group, finding.problem.since.unwrap_or(now), now);
         self.groups.count(&identity.group, now).minor += usize::from(!is_critical(finding));
-        let alert = Alert::open(identity.clone(), finding, since, now, about(identity));
+        let alert = Alert::open(identity.clone(), finding, since, now, rules, about(identity));
         self.alerts.insert(identity.clone(), alert);
         resolution
     }
