@@ -144,6 +144,19 @@ pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(120);
 /// How long catch-up traffic can delay a running server's replies to both metawatch and the leader (measured:
 /// 8 s). Responses to metawatch alone can be delayed for longer (measured: 20 s).
 pub(crate) const CATCH_UP_DELAY_MAX: Duration = Duration::from_secs(15);
+/// How long a running, reachable peer may leave `JSZ` unanswered before it counts as stuck. This is three times
+/// the longest delay of a working server (measured: 20 s during a catch-up), and leaves time to freeze a file
+/// system for a snapshot.
+pub(crate) const STUCK_MIN: Duration = Duration::from_secs(60);
+/// Replaces [`STUCK_MIN`] if our server's route to the peer is open but idle. A route that drops packets looks
+/// the same until its pings time out (measured: after at most 95 s with the default pings).
+pub(crate) const STUCK_BEHIND_IDLE_ROUTE_MIN: Duration = Duration::from_secs(100);
+/// The longest time between two messages on a working route (measured: 12.5 s).
+pub(crate) const ROUTE_IDLE_MAX: Duration = Duration::from_secs(13);
+/// How long the leader's peer list may be missing before a crash is confirmed without it. A briefly busy leader
+/// is worth the wait, because it may be the only server that received a peer's shutdown event (measured: without
+/// the wait, 2 of 5 planned stops paged).
+pub(crate) const SLOW_LEADER_WAIT: Duration = Duration::from_secs(10);
 /// A multiplier for [`Rules::lost_contact`]. The longer limit applies if lost contact with the leader is the
 /// only symptom, that is, the peer still responds to us and reports no problem.
 pub(crate) const LOST_CONTACT_ALONE_FACTOR: u32 = 2;

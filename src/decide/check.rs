@@ -468,7 +468,8 @@ fn impact_of<'a>(group: &GroupView, own: impl Iterator<Item = &'a Finding>) -> I
     let lost: BTreeMap<PeerId, Verdict> = of_peers
         .filter_map(|finding| Some((finding.peer?, finding)))
         .filter(|(id, finding)| finding.verdict.is_bad() && is_lost(finding, group.peer(*id)))
-        .map(|(id, finding)| (id, finding.verdict))
+        // A stuck peer may still vote, so it doesn't prove that the quorum is lost.
+        .map(|(id, finding)| (id, if finding.is_stuck() { Verdict::Suspect } else { finding.verdict }))
         .collect();
     let listed = group.peers.iter().filter(|peer| peer.online && !lost.contains_key(&peer.id));
     let online = group.online.map(|_| listed.count() as u64);

@@ -7,6 +7,7 @@
 mod health_checks;
 mod keeper;
 mod published;
+mod unresponsive;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -124,6 +125,8 @@ pub(crate) struct AssetReport {
     /// The responding peers that are not known to have caught up.
     pub(crate) catch_up: BTreeMap<PeerId, CatchUp>,
     pub(crate) online: BTreeSet<PeerId>,
+    /// The peers that did not list their streams but are not known to be offline, with their names.
+    pub(crate) unresponsive: BTreeMap<PeerId, String>,
     inventory: Inventory,
     labels: BTreeMap<PeerId, String>,
     /// Whether the output may include the names of streams and consumers.
@@ -180,7 +183,8 @@ fn online(group: &GroupView, findings: &[Finding], alerts: &AlertTable) -> BTree
     // A peer that the meta leader no longer hears from is offline, even if it responds to us.
     let is_confirmed = |finding: &&Finding| {
         let fires = || alerts.get(&Identity::of(finding)).is_some_and(|alert| alert.state == State::Firing);
-        finding.verdict == Verdict::Fault || (finding.verdict == Verdict::Unknown && group.led && fires())
+        (finding.verdict == Verdict::Fault && !finding.is_stuck())
+            || (finding.verdict == Verdict::Unknown && group.led && fires())
     };
     let confirmed: BTreeSet<PeerId> =
         check::peers_of(findings).filter(is_confirmed).filter_map(|finding| finding.peer).collect();
@@ -193,7 +197,10 @@ fn online(group: &GroupView, findings: &[Finding], alerts: &AlertTable) -> BTree
         }
         Answer::None => peer.has_other_sign_of_life() || !suspects.contains(&peer.id),
     };
-    group.peers.iter().filter(serves).map(|peer| peer.id).collect()
+    // A silent leader that a quorum follows is running, although a command may find it in no peer list.
+    let unlisted_leader = group.silent_leader.filter(|id| group.peer(*id).is_none());
+    let unlisted_leader = unlisted_leader.filter(|_| group.followed && !group.quorum_gone());
+    group.peers.iter().filter(serves).map(|peer| peer.id).chain(unlisted_leader).collect()
 }
 
 impl AssetReport {
@@ -222,7 +229,9 @@ impl AssetReport {
             .collect();
         let flawed = inventory.placements.iter().flat_map(|placement| placement.condition.flaws.keys());
         let labels = flawed.map(|peer| (*peer, group.label_of(*peer))).collect();
-        let mut report = Self { impact, catch_up, online, inventory: inventory.clone(), labels, names };
+        let unresponsive = unresponsive::peers(inventory, group, &online);
+        let mut report =
+            Self { impact, catch_up, online, unresponsive, inventory: inventory.clone(), labels, names };
         report.impact = report.counted();
         report
     }
@@ -239,6 +248,16 @@ impl AssetReport {
         )
     }
 
+    /// Returns the online servers that cannot write one of their stream replicas.
+    pub(crate) fn unable_to_write(&self) -> BTreeSet<PeerId> {
+        let streams = self.inventory.placements.iter().filter(|placement| placement.totals().0 > 0);
+        let flaws = streams.flat_map(|placement| &placement.condition.flaws);
+        flaws
+            .filter(|(peer, state)| state.cannot_write() && self.online.contains(peer))
+            .map(|(peer, _)| *peer)
+            .collect()
+    }
+
     /// Returns a peer's catch-up state after an outage, without the message losses that predate the outage.
     pub(crate) fn catch_up_after(&self, peer: &PeerView, outage_began: Stamp) -> Option<CatchUp> {
         self.catch_up.get(&peer.id)?;
@@ -248,6 +267,7 @@ impl AssetReport {
     /// Computes the impact: the numbers of affected streams and consumers, and a list of the worst affected.
     fn counted(&self) -> AssetImpact {
         let (mut impact, mut worst) = (self.impact.clone(), Vec::new());
+        (impact.streams, impact.consumers) = Default::default();
         for (placement, availability) in self.affected() {
             let (streams, consumers) = placement.totals();
             impact.streams.add(availability, streams);

@@ -59,6 +59,9 @@ pub(crate) struct Inventory {
     /// The servers that listed streams but gave no health check, each with the reason.
     #[serde(skip)]
     pub(crate) health_unchecked: BTreeMap<PeerId, String>,
+    /// The peers that the streams named as their replicas in the last refresh.
+    #[serde(skip)]
+    pub(crate) peer_names: BTreeMap<PeerId, Name>,
     #[serde(default)]
     sequences: Arc<StreamSequences>,
     /// The recent losses of messages, the oldest first.

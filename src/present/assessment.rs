@@ -192,7 +192,7 @@ impl<'a> Assessment<'a> {
         if alert.state != State::Firing || finding.verdict != Verdict::Fault {
             return None;
         }
-        let assets = self.assets.of_group(group.view.key.as_str()).map(|report| &report.impact);
+        let assets = self.assets.of_group(group.view.key.as_str());
         let (check_result, now) = (self.check_results.of(finding), self.step.view.epoch.closed);
         let explanations = self.explanations.of(finding).and_then(|explanations| explanations.page.clone());
         explanations.or_else(|| {
@@ -265,6 +265,11 @@ fn baseline_status(is_warned: bool, is_known: bool) -> Status {
 }
 
 impl<'a> GroupAssessment<'a> {
+    /// Whether every peer was polled, which is not so if the input has only the leader's reply.
+    pub(super) fn all_polled(&self) -> bool {
+        !self.view.peers.iter().any(|peer| reasons::was_not_polled(self.epoch, peer))
+    }
+
     pub(super) fn judge(&self, finding: &'a Finding) -> AssessedFinding<'a> {
         let alert =
             self.alerts.and_then(|alerts| alerts.get(&Identity::of(finding))).filter(|alert| alert.is_open());

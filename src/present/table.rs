@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::assessment::{Assessment, GroupAssessment, Status, reasons};
+use super::assessment::{Assessment, GroupAssessment, Status};
 use super::peers;
 use super::report::words::{no_answer, tolerance};
 use super::report::{CheckReport, FindingReport, lines};
@@ -212,7 +212,7 @@ fn heading(group: &GroupView) -> String {
 }
 
 fn numbers(group: &GroupAssessment<'_>) -> String {
-    let all_polled = !group.view.peers.iter().any(|peer| reasons::was_not_polled(group.epoch, peer));
+    let all_polled = group.all_polled();
     let (impact, group) = (group.impact(), group.view);
     let complete = match &group.authority {
         Some(authority) if !authority.complete => ", the leader's peer list is incomplete",
@@ -226,7 +226,9 @@ fn numbers(group: &GroupAssessment<'_>) -> String {
         counts.push(format!("{} of {size} responding", group.answering));
     }
     counts.push(format!("quorum {quorum}"));
-    counts.extend(impact.online.and(impact.failures_left).and_then(tolerance));
+    let counts_silent_peer = all_polled && impact.online > Some(group.answering);
+    counts
+        .extend(impact.online.and(impact.failures_left).and_then(|left| tolerance(left, counts_silent_peer)));
     format!("{}{complete}{rescue}", counts.join(", "))
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::base::name::{Name, printable};
+use crate::base::name::{Name, join_some, printable};
 use crate::base::stamp::human_duration;
 use crate::decide::asset_text::describe_unchecked;
 use crate::decide::impact::{
@@ -13,7 +13,7 @@ use crate::decide::impact::{
 use crate::decide::lost_data::LostData;
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::inventory::Inventories;
-use crate::observe::view::{ClusterView, PeerView};
+use crate::observe::view::{ClusterView, GroupView, PeerView};
 
 const VOTERS_UNCHECKED: &str = "\
 Stream voters could not be checked, which requires nats-server 2.10.26 or later \
@@ -38,7 +38,11 @@ pub(crate) struct ImpactList {
     #[serde(flatten)]
     sums: AssetImpact,
     offline: Vec<String>,
+    /// The peers that are not known to be offline, but did not list their streams.
+    unresponsive: Vec<String>,
     unavailable: Vec<ImpactRow>,
+    /// The streams and consumers that are unavailable too if the replicas on unresponsive peers don't work.
+    possibly_unavailable: Vec<ImpactRow>,
     no_margin: Vec<ImpactRow>,
     lost: Vec<ImpactRow<LostData>>,
     catch_up: Vec<CatchUp>,
@@ -68,13 +72,34 @@ impl ImpactList {
         list.sums.complete = reports.len() == view.groups.len();
         for (key, report) in reports {
             list.add(key, report);
-            let label = |(peer, why)| Some((view.group(key)?.label_of(peer), why));
-            list.unchecked.extend(describe_unchecked(report.health_unchecked().filter_map(label)));
-            let peers = view.group(key).into_iter().flat_map(|group| &group.peers);
-            list.offline.extend(peers.filter(|peer| !report.online.contains(&peer.id)).map(PeerView::label));
+        }
+        for group in &view.groups {
+            match reports.get(&group.key) {
+                Some(report) => list.add_peers(group, report),
+                None => list.unresponsive.extend(group.peers.iter().map(PeerView::label)),
+            }
         }
         list.offline.sort();
+        list.unresponsive.sort();
+        list.sums.complete &= list.unresponsive.is_empty();
+        list.unchecked.extend(list.unresponsive.iter().map(|name| {
+            format!(
+                "{name} did not list its streams. It may be unreachable, overloaded or waiting for its disk."
+            )
+        }));
         list
+    }
+
+    fn add_peers(&mut self, group: &GroupView, report: &AssetReport) {
+        let offline = group.peers.iter().filter(|peer| !report.online.contains(&peer.id));
+        self.offline.extend(offline.map(PeerView::label));
+        self.unresponsive.extend(report.unresponsive.values().cloned());
+        let unchecked = report.health_unchecked().map(|(peer, why)| (group.label_of(peer), why));
+        self.unchecked.extend(describe_unchecked(unchecked));
+        self.unchecked.extend(report.unable_to_write().into_iter().map(|peer| {
+            let name = group.label_of(peer);
+            format!("Consumers whose leader is on {name} may have stopped delivering (`metawatch explain META_107`).")
+        }));
     }
 
     fn add(&mut self, group: &Name, report: &AssetReport) {
@@ -90,6 +115,8 @@ impl ImpactList {
             report.list(availability).into_iter().map(|asset| ImpactRow { asset, group: group.clone() })
         };
         self.unavailable.extend(listed(Availability::Unavailable));
+        let possible = report.possibly_unavailable().into_iter();
+        self.possibly_unavailable.extend(possible.map(|asset| ImpactRow { asset, group: group.clone() }));
         self.lost
             .extend(report.lost_data().into_iter().map(|asset| ImpactRow { asset, group: group.clone() }));
         self.no_margin.extend(listed(Availability::Degraded));
@@ -138,16 +165,28 @@ impl ImpactList {
         self.lost.retain(|ImpactRow { asset, .. }| {
             filter.has(&asset.account, asset.account_name.as_deref(), &asset.stream)
         });
+        count(&mut self.possibly_unavailable);
         let AssetImpact { streams, consumers, .. } = &mut self.sums;
         (streams.unavailable, consumers.unavailable) = count(&mut self.unavailable);
         (streams.no_margin, consumers.no_margin) = count(&mut self.no_margin);
         self
     }
 
+    fn headline(&self) -> String {
+        let unresponsive = (!self.unresponsive.is_empty()).then(|| join_some(self.unresponsive.clone()));
+        match (self.sums.description(), unresponsive) {
+            (Some(affected), None) => affected,
+            (Some(affected), Some(names)) => format!("{affected}; streams on {names} may be down"),
+            (None, Some(names)) => format!("streams on {names} may be down"),
+            (None, None) if !self.sums.complete => "streams on the missing servers may be down".to_owned(),
+            (None, None) => {
+                format!("no unavailable or degraded streams or durable consumers found\n{WHAT_IS_CHECKED}")
+            }
+        }
+    }
+
     pub(crate) fn text(&self) -> String {
-        let nothing =
-            || format!("no unavailable or degraded streams or durable consumers found\n{WHAT_IS_CHECKED}");
-        let mut lines = vec![self.sums.description().unwrap_or_else(nothing)];
+        let mut lines = vec![self.headline()];
         // The servers of an unreachable site may still be running, so don't describe them as down.
         let (down, up) = if self.lost_sites.is_empty() {
             ("offline", "online")
@@ -162,7 +201,7 @@ impl ImpactList {
         if !self.lost_sites.is_empty() {
             lines.push("Streams at an unreachable site may still be serving its local clients.".to_owned());
         }
-        if !self.sums.complete && !self.lacks_watcher {
+        if !self.sums.complete && !self.lacks_watcher && self.unresponsive.is_empty() {
             lines.push(
                 "More may be affected. A stream or consumer whose servers are all offline is \
                  listed only if a watcher (`metawatch run`) saw it before they went offline."
@@ -175,7 +214,11 @@ impl ImpactList {
         // shows it once.
         let behind = self.catch_up.iter().filter(|it| !it.is_only_a_loss());
         lines.extend(behind.map(|it| CatchUp { lost_messages: false, ..it.clone() }.description()));
-        for (title, assets) in [("Unavailable", &self.unavailable), ("Degraded", &self.no_margin)] {
+        for (title, assets, up) in [
+            ("Unavailable", &self.unavailable, up),
+            ("May be down", &self.possibly_unavailable, "responding"),
+            ("Degraded", &self.no_margin, up),
+        ] {
             lines.extend((!assets.is_empty()).then(|| format!("\n{title}:")));
             lines.extend(assets.iter().map(|ImpactRow { asset, group }| {
                 let name = labelled(asset, self.several_groups.then_some(group));

@@ -6,6 +6,7 @@ pub(crate) mod contract;
 pub(crate) mod daemon;
 pub(crate) mod hostile;
 pub(crate) mod inherited;
+mod late_replies;
 mod layers;
 pub(crate) mod many;
 pub(crate) mod metrics;

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use super::condition::for_condition;
-use super::{Advice, instruct, list, raft, rejoin, restart, run, shell_quoted, single_quoted};
+use super::{Advice, instruct, list, raft, rejoin, run, shell_quoted, single_quoted};
 use crate::base::name::printable;
 use crate::decide::check::CauseKind;
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
@@ -275,10 +275,16 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
         ],
         CauseKind::MonitoringStuck => vec![
             instruct(format!(
-                "check the load and the log of {shown}, which is active in the meta group but is not \
-                 responding to monitoring requests"
+                "check on its host whether {shown} is waiting for its disk. If so, repair the storage, because \
+                 a restart will not help"
             )),
-            restart("if this does not change"),
+            instruct(format!(
+                "if the disk works, check the load of {shown}, and look for a flood of monitoring requests"
+            )),
+            instruct(
+                "`ok-to-stop` cannot tell whether a restart is safe, so first read `metawatch explain META_001 \
+                 monitoring_stuck`",
+            ),
         ],
         CauseKind::Unlisted => vec![
             instruct(format!(

@@ -105,7 +105,9 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         }
         ProbableCause::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),
         ProbableCause::Busy => vec![
-            instruct(format!("check the load of {name}, and its log for slow consumers on routes")),
+            instruct(format!(
+                "check the disk and the load of {name}, and its log for slow consumers on routes"
+            )),
             instruct(format!("if it is idle, check the network between {name} and metawatch's server")),
         ],
         ProbableCause::ListDisputed => {
@@ -145,6 +147,10 @@ fn for_write_error(name: &str) -> Vec<Advice> {
 fn for_stopped_replicas() -> Vec<Advice> {
     vec![
         run_metawatch("list the streams, with the error of each server", "impact"),
+        instruct(
+            "consumers whose leader is on one of those servers may have stopped delivering. If so, make them \
+             step down, as `metawatch explain META_107` shows",
+        ),
         instruct(
             "free space on the disks of those servers, or repair them. Do not delete files inside a store \
              directory",

@@ -101,6 +101,12 @@ impl Finding {
         self.problem.cause.as_ref().map(|cause| cause.kind)
     }
 
+    /// Whether the peer counts as offline although it is running, because it doesn't respond to `JSZ`. It may
+    /// still vote and serve its streams.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.verdict == Verdict::Fault && self.cause() == Some(CauseKind::MonitoringStuck)
+    }
+
     /// Returns whether the finding's check is about membership or another condition.
     pub fn about(&self) -> Subject {
         by_code(self.check).map_or(Subject::Membership, |check| check.about)

@@ -26,6 +26,7 @@ fn cause_in_brackets(cause: Option<&Cause>) -> String {
         Some(CauseKind::CrashedOrUnreachable) => "crashed or unreachable",
         Some(CauseKind::JetstreamDisabled) => "JetStream disabled",
         Some(CauseKind::FrozenOrPartitioned) => "frozen or partitioned",
+        Some(CauseKind::MonitoringStuck) => "running, but stuck",
         Some(CauseKind::DownBeforeTerm) => "stopped or down since before the last election",
         Some(CauseKind::DamagedId) => "invalid peer ID",
         Some(CauseKind::Replaced) => "possibly replaced",

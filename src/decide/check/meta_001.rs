@@ -5,7 +5,8 @@
 //! failures (nats-server 2.9 to 2.15, `server/events.go`: set by SHUTDOWN and LAMEDUCK events, otherwise
 //! after 150 s of silence, checked every 90 s; measured 142 to 239 s). So this check also uses other evidence
 //! ([`super::Witness`]): two independent signals that agree also confirm a fault. A peer that responds counts
-//! as offline too if it cannot write or its leader has lost contact with it.
+//! as offline too if it cannot write or its leader has lost contact with it, and so does a running
+//! peer that leaves `JSZ` unanswered for a minute.
 //!
 //! [`facts`] defines the facts about a peer, and [`examine`] determines which hold. From these, [`table`]
 //! derives the verdict and [`causes`] the likely cause, which [`reasons`] explains in text.

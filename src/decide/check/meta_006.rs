@@ -151,7 +151,9 @@ fn outnumbered_since(group: &GroupView, results: &[CheckResult], context: &Conte
     let (size, quorum) =
         group.size.zip(group.quorum).filter(|(_, quorum)| group.answering > 0 && is_short(*quorum))?;
     let faults = results.iter().filter(|it| it.check == code::META_001 && it.verdict == Verdict::Fault);
-    let faulty: BTreeSet<_> = faults.filter_map(|fault| fault.peer).collect();
+    // A stuck peer may still vote, so it gets its own page, whose advice begins with its disk.
+    let faulty: BTreeSet<_> =
+        faults.filter(|fault| !fault.is_stuck()).filter_map(|fault| fault.peer).collect();
     let is_offline = |peer: &&PeerView| {
         let has_no_vote = peer.answer != Answer::Member || broken.iter().any(|it| it.id == peer.id);
         peer.member && has_no_vote && faulty.contains(&peer.id)
@@ -162,7 +164,7 @@ fn outnumbered_since(group: &GroupView, results: &[CheckResult], context: &Conte
     let together = group.silenced_together();
     if together.iter().any(is_offline) {
         let lasts = |silence: Streak| silence.duration() >= context.rules.lost_contact / 2;
-        let others = together.into_iter().filter(|peer| !is_offline(peer) && !peer.has_other_sign_of_life());
+        let others = together.into_iter().filter(|peer| !is_offline(peer) && !peer.symptoms.is_running());
         lost.extend(others.filter(|peer| peer.symptoms.silence.is_some_and(lasts)));
     }
     let since = lost.iter().filter_map(|peer| peer.symptoms.down_since).max();

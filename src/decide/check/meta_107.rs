@@ -57,7 +57,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         Some(group_inventory.describe(&lasting).since(since.map(|ns| Stamp::at_wall(ns, context.now))))
     };
     results.extend(
-        found.map(|found| CheckResult { rules_out_critical: group_inventory.rules_out_outage(), ..found }),
+        found.map(|found| CheckResult { rules_out_critical: group_inventory.rules_out_critical(), ..found }),
     );
 }
 
@@ -127,23 +127,26 @@ impl<'a> GroupInventory<'a> {
             && hosts.values().all(|host| !host.had_broken)
     }
 
-    /// Whether a failed write has made streams unavailable.
-    fn is_outage(&self, placement: &Placement) -> bool {
-        placement.totals().0 > 0
-            && self.availability(placement) == Availability::Unavailable
-            && self.cannot_write(placement).next().is_some()
+    /// Whether a server reports a write error for its replica of these streams, or a stopped Raft node has made
+    /// them unavailable. A write error is critical even if the stream keeps its quorum, because the consumers
+    /// that the server leads can stop delivering.
+    fn is_critical(&self, placement: &Placement) -> bool {
+        let is_unavailable = || self.availability(placement) == Availability::Unavailable;
+        let has_error = |peer| placement.condition.flaws.get(&peer) == Some(&ReplicaState::WriteFailed);
+        self.cannot_write(placement).any(|peer| has_error(peer) || is_unavailable())
+            && placement.totals().0 > 0
     }
 
-    /// Whether it is certain that no stream is unavailable because of a write error. A peer that had such an
-    /// error must be back online first.
-    fn rules_out_outage(&self) -> bool {
+    /// Whether it is certain that no stream has a critical fault. A peer that could not write
+    /// must be back online first.
+    fn rules_out_critical(&self) -> bool {
         let Inventory { hosts, placements, .. } = self.inventory;
         let is_accounted_for = |peer: PeerId| {
             self.online.contains(&peer) || hosts.get(&peer).is_some_and(|host| !host.could_not_write)
         };
         self.group.led
             && self.group.peers.iter().filter(|peer| peer.member).all(|peer| is_accounted_for(peer.id))
-            && !placements.iter().any(|it| self.is_outage(it))
+            && !placements.iter().any(|it| self.is_critical(it))
     }
 
     fn cannot_write(&self, placement: &Placement) -> impl Iterator<Item = PeerId> {
@@ -209,7 +212,7 @@ impl<'a> GroupInventory<'a> {
         let because = first.iter().take(NAMED_MAX).filter_map(|(_, key, it)| self.reason(key, it)).collect();
         let mut result =
             fault(CheckResult::new(&CHECK, self.group, None, Verdict::Fault), probable_cause, words, because);
-        if broken.iter().any(|it| self.is_outage(it)) {
+        if broken.iter().any(|it| self.is_critical(it)) {
             result.severity = Severity::Critical;
         }
         // A change of this value publishes an `updated` event. It leaves out the consumer counts, so that

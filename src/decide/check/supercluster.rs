@@ -78,7 +78,7 @@ fn is_only_unreachable(result: &CheckResult, peer: &PeerView) -> bool {
 
 /// Whether the peer responds to us, or the leader or its neighbors still hear from it.
 fn is_alive(peer: &PeerView) -> bool {
-    peer.answer != Answer::None || peer.has_other_sign_of_life() || !peer.symptoms.still_receive.is_empty()
+    peer.answer != Answer::None || peer.symptoms.is_running()
 }
 
 /// Whether the streams of an offline peer may still work for the clients of its cluster.

@@ -24,6 +24,10 @@ pub(crate) struct FakeCluster {
     pub(crate) mute: BTreeSet<u8>,
     /// A server that responds to us, but that the meta leader has not heard from for a minute.
     pub(crate) unheard: Option<u8>,
+    /// The name of the server that the watcher is connected to; empty if unknown.
+    pub(crate) connected_to: &'static str,
+    /// Whether the meta group's followers list their peers, as they do from nats-server 2.15 on.
+    pub(crate) followers_list_peers: bool,
     /// Whether the meta group has no leader.
     pub(crate) leaderless: bool,
     /// The servers that host each `STREAM` or `STREAM/consumer`. A consumer named `watch…` is ephemeral.
@@ -60,6 +64,8 @@ impl FakeCluster {
             dead,
             mute,
             unheard: None,
+            followers_list_peers: true,
+            connected_to: "",
             leaderless: false,
             assets,
             changes,
@@ -125,7 +131,8 @@ impl FakeCluster {
             json!({"name": format!("s{other}"), "peer": peer(*other), "current": !offline, "offline": offline,
                 "active": active, "lag": 0})
         };
-        let rows: Vec<Value> = members.iter().filter(|other| **other != server).map(row).collect();
+        let lists = !meta || server == leader || self.followers_list_peers;
+        let rows: Vec<Value> = members.iter().filter(|other| lists && **other != server).map(row).collect();
         json!({"name": "c", "leader": format!("s{leader}"), "peer": peer(leader), "replicas": rows,
             "cluster_size": members.len(), "desired": null})
     }
@@ -179,6 +186,7 @@ impl FakeCluster {
         self.now = self.now.plus(Duration::from_secs(1));
         let number = self.now.steady_ns().unsigned_abs() / 1_000_000_000;
         let mut epoch = Epoch::open(plan(number, self.now, Duration::from_secs(1)), self.now);
+        epoch.receive(self.now, EpochInput::ConnectedTo(self.connected_to));
         for server in self.answering() {
             let reply = self.reply(server).to_string();
             epoch.receive(self.now, EpochInput::Jsz { epoch: number, payload: reply.as_bytes() });

@@ -414,6 +414,7 @@ impl<'a> InventoryBuilder<'a> {
                 .unchecked()
                 .map(|(peer, why)| (peer, why.to_owned()))
                 .collect(),
+            peer_names: self.snapshot.peer_names.clone(),
             suspects_loss: self.sequences.has_unconfirmed_loss() || self.ahead.has_unconfirmed_loss(),
             consumers_ahead: Arc::new(self.ahead),
             continuity: if is_undecided {

@@ -22,7 +22,7 @@ use super::reply_index::ReplyIndex;
 use super::settled::is_settled;
 use super::{Answer, Authority, Contact, GroupView, Inconsistencies, PeerView, Remarks, Streak};
 use crate::base::name::{Name, PeerId};
-use crate::base::rules::Rules;
+use crate::base::rules::{Rules, SLOW_LEADER_WAIT};
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, ServerKey};
 use crate::observe::wire::{Meta, Reply, Row};
@@ -428,11 +428,24 @@ impl MergeContext<'_> {
         named.into_iter().find_map(unreadable)
     }
 
-    /// Whether a quorum of peers responded in any way. A peer with JetStream disabled counts, because it is
-    /// on our side of any partition and so cannot vote on the other side.
+    /// Whether a quorum of peers is on our side of any partition, so that there can be none on the other side. A
+    /// peer counts if it responded in any way, even with JetStream disabled. Once the leader's list is overdue,
+    /// a silent peer also counts if a responding server still receives its messages.
     fn reaches_quorum(&self, group: &GroupHistory, ids: &[PeerId]) -> bool {
-        let lives = |id: &&PeerId| group.members.contains(*id) && self.answer_of(group, **id) != Answer::None;
-        group.quorum.is_some_and(|quorum| ids.iter().filter(lives).count() as u64 >= quorum)
+        // The leader's own silence can't measure the wait, because each late reply shortens it.
+        let is_list_overdue = group.leaderless.is_some_and(|streak| streak.duration() >= SLOW_LEADER_WAIT);
+        let is_on_our_side =
+            |id| self.answer_of(group, id) != Answer::None || (is_list_overdue && self.is_sending(group, id));
+        let on_our_side = ids.iter().filter(|id| group.members.contains(*id) && is_on_our_side(**id));
+        group.quorum.is_some_and(|quorum| on_our_side.count() as u64 >= quorum)
+    }
+
+    /// Whether a responding server still receives messages from a silent peer. The message counts are from
+    /// earlier epochs, so this epoch must show that the route is still open.
+    fn is_sending(&self, group: &GroupHistory, id: PeerId) -> bool {
+        let routes = group.peers.get(&id).map(|peer| &peer.trackers.routes);
+        routes.is_some_and(|routes| routes.is_sending(self.epoch.opened, self.rules.gap_max()))
+            && self.reply_index.cluster_with_a_route_to(id, &group.domain).is_some()
     }
 
     /// Whether we can rule out a working quorum on the other side of a partition. That is the case if some

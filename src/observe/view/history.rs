@@ -53,8 +53,9 @@ const ALERTED_GROUP_TTL: Duration = Duration::from_secs(60 * 60);
 pub(super) const CLUSTERS_MAX: usize = 256;
 /// The maximum number of cluster names that are remembered from the servers' gateway lists.
 const GATEWAYS_MAX: usize = 1_024;
-/// How many epoch start times are kept, to measure how late a late reply is.
-const OPENINGS_MAX: usize = 32;
+/// How many epoch start times are kept, to measure how late a late reply is. They cover a minute of the
+/// fastest polling, so that a server whose replies are merely late never counts as stuck.
+const OPENINGS_MAX: usize = 256;
 
 /// What is remembered from earlier epochs. Created empty. [`super::merge`] updates it; saved alerts
 /// ([`Self::remember`]), another watcher's saved history ([`Self::restore`]) and `RAFTZ` replies

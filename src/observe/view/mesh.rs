@@ -157,5 +157,5 @@ impl RouteMesh {
 /// Whether there is evidence that the peer is running. An open route is not enough, because the routes of a
 /// frozen server stay open until they time out.
 fn runs(peer: &PeerView) -> bool {
-    peer.answer != Answer::None || peer.has_other_sign_of_life() || !peer.symptoms.still_receive.is_empty()
+    peer.answer != Answer::None || peer.symptoms.is_running()
 }

@@ -88,7 +88,7 @@ impl PeerEvidence<'_> {
     fn examine(&self, peer: &mut PeerHistory) -> (Contact, Rare<Symptoms>) {
         let observation @ Observation { id, answer, group, epoch, .. } = &self.observation;
         let (mut trackers, mut shown) = (peer.trackers.take(), Symptoms::default());
-        let (was_away, was_silent) = (trackers.is_away(), trackers.silence.streak().is_some());
+        let (was_away, silence_before) = (trackers.is_away(), trackers.silence.streak());
         self.deliver_reports(&mut trackers);
         let cluster = self.cluster(&trackers);
         let statsz = self.reply_index.own_statsz(*id, &group.domain, &cluster);
@@ -110,7 +110,7 @@ impl PeerEvidence<'_> {
         if is_on_again {
             trackers.contact.on_jetstream_back();
         }
-        let is_back = is_on_again || (was_silent && *answer != Answer::None);
+        let is_back = is_on_again || (silence_before.is_some() && *answer != Answer::None);
         peer.back_since =
             is_back.then_some(epoch.opened).or(peer.back_since.filter(|_| !observation.is_missed()));
         let contact = trackers.contact.update(observation, &trackers.silence);
@@ -132,6 +132,9 @@ impl PeerEvidence<'_> {
         trackers.contact.show(observation, &mut shown);
         trackers.routes.show(observation, &mut shown);
         trackers.peer_list.show(&mut shown);
+        let own =
+            epoch.connected_to.and_then(|own| self.reply_index.own_statsz(own, &group.domain, &cluster));
+        trackers.stuck.update(observation, &shown, silence_before, own.map(|own| &own.server.name));
         peer.trackers = trackers.into();
         (contact, shown.into())
     }

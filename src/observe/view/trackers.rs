@@ -8,6 +8,7 @@ mod leader_contact;
 mod peer_list;
 mod routes;
 mod silence;
+mod stuck;
 
 use std::sync::LazyLock;
 
@@ -22,6 +23,7 @@ use crate::base::stamp::Stamp;
 pub(super) struct Trackers {
     pub(super) announcement: announcement::AnnouncementTracker,
     pub(super) silence: silence::SilenceTracker,
+    pub(super) stuck: stuck::StuckTracker,
     pub(super) off: jetstream_off::JetStreamOff,
     pub(super) contact: leader_contact::LeaderContact,
     pub(super) flag: flag::OfflineFlagTracker,

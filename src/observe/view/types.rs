@@ -476,6 +476,13 @@ pub struct Symptoms {
     pub down_since: Option<Stamp>,
 }
 
+impl Symptoms {
+    /// Whether a silent peer responds to `STATSZ`, is in contact with the leader, or is sending on its routes.
+    pub(crate) fn is_running(&self) -> bool {
+        self.answers_statsz || self.leader_still_hears || !self.still_receive.is_empty()
+    }
+}
+
 impl StaticDefault for Symptoms {
     fn static_default() -> &'static Self {
         static NONE: LazyLock<Symptoms> = LazyLock::new(Symptoms::default);

@@ -223,7 +223,8 @@
         lines.length > 0 && details(`peer ${group.group} ${one.id}`, 'What other servers report', el('div', { class: 'said' }, lines))));
   };
   const group = one => {
-    const left = one.failures_left;
+    // A silent peer's disk may be hung, so don't count on it to tolerate a failure.
+    const left = one.failures_left > 0 && one.online > one.answering ? null : one.failures_left;
     const dots = one.peers.slice(0, 24).map(peer => el('i', {
       class: `fg-${verdicts[peer.verdict] || 'unknown'} ${peer.verdict === 'clear' ? '' : 'hollow'}`,
       title: `${peer.name === null ? peer.id : peer.name}: ${verdict(peer.verdict)}`,

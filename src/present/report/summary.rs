@@ -105,7 +105,13 @@ fn numbers(assessment: &Assessment<'_>, subject: Option<&str>, form: Form) -> Ve
             .any(|assessed| assessed.finding.verdict == Verdict::Fault && assessed.is_about_the_group())
     };
     let numbers = |group: &GroupAssessment<'_>| {
-        let online = if is_brief { event::peers_online_briefly } else { event::peers_online };
+        let online = if is_brief {
+            event::peers_online_briefly
+        } else if group.all_polled() {
+            event::peers_online
+        } else {
+            event::peers_online_as_listed
+        };
         let online = online(group.view, group.impact());
         let numbers = match (assessment.status, &group.view.authority) {
             (Status::Ok, Some(leader)) if !is_brief => format!("{online}, leader {}", leader.name),

@@ -62,10 +62,12 @@ pub(crate) fn cause_label(cause: &str) -> String {
     display_text(&CAUSE_LABELS, cause).replace('_', " ")
 }
 
-/// Returns how many more peers a group can lose, or `None` if it has already lost too many.
-pub(crate) fn tolerance(failures_left: i64) -> Option<String> {
+/// Returns how many more peers a group can lose, or `None` if it has already lost too many. The number is also
+/// omitted if it counts on a silent peer, whose disk may be hung.
+pub(crate) fn tolerance(failures_left: i64, counts_silent_peer: bool) -> Option<String> {
     Some(match u64::try_from(failures_left).ok()? {
         0 => "cannot tolerate a failure".to_owned(),
+        _ if counts_silent_peer => return None,
         left => format!("can tolerate {}", counted(left, "failure")),
     })
 }

@@ -141,7 +141,7 @@ fn numbers(group: &GroupStatus) -> Line {
     let (count, what) = group.online.map_or((group.answering, "responding"), |online| (online, "online"));
     let (size, quorum) = (or_unknown(group.size), or_unknown(group.quorum));
     let mut line = Line::plain(&format!("  {count} of {size} {what}, quorum {quorum}"));
-    if let Some(text) = group.failures_left.and_then(tolerance) {
+    if let Some(text) = group.failures_left.and_then(|left| tolerance(left, count > group.answering)) {
         let is_last = group.failures_left == Some(0) && group.size.is_some_and(|size| size > 2);
         line.push(None, ", ");
         line.push(is_last.then_some(Tone::Bad), &text);

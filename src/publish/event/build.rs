@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::summary::EventText;
-use super::summary_parts::SummaryParts;
+use super::summary_parts::{ImpactKind, SummaryParts};
 use super::truncate::fit;
 use super::{
     AlertEvent, Details, EVENT_TYPE, EventEpoch, EventGroup, EventPeer, Evidence, LIST_MAX, Monitor,
@@ -17,8 +17,8 @@ use crate::decide::alert::{Alert, Reason, Transition};
 use crate::decide::catch_up::CatchUpState;
 use crate::decide::check::clusters;
 use crate::decide::check::unreachable::may_work_elsewhere;
-use crate::decide::check::{self, Check, CheckResult, Finding, Impact};
-use crate::decide::impact::{AssetImpact, AssetReports, carries_impact};
+use crate::decide::check::{self, CauseKind, Check, CheckResult, Finding, Impact};
+use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, carries_impact};
 use crate::observe::view::{self, Answer, ClusterView, EpochFacts, GroupView, Opinion, PeerView, Route};
 
 /// The inputs that are shared by all events built from one poll (epoch).
@@ -78,6 +78,7 @@ pub(crate) fn build(
     };
     let mut details = Details::of_assets(transition, peer, assets);
     details.local_impact = details.impact.clone().filter(|_| is_impact_local(group, result));
+    details.possible_impact = possible_impact(alert, reported, assets.get(&group.key));
     details.quorum_incident = alert.quorum_incident().map(str::to_owned);
     details.well_since = alert.settled_since().map(|since| since.to_string());
     details.rule = result.and_then(|result| result.rule).map(str::to_owned);
@@ -130,7 +131,7 @@ pub(crate) fn page_summary(
     result: &CheckResult,
     group: &GroupView,
     impact: Impact,
-    assets: Option<&AssetImpact>,
+    report: Option<&AssetReport>,
     system_name: Option<&str>,
     now: Stamp,
 ) -> Option<String> {
@@ -138,10 +139,22 @@ pub(crate) fn page_summary(
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
     let transition = Transition { alert: alert.clone(), reason: Reason::Observed, finding: None };
     let words = event_text(&transition, Some(result), check, group, impact, now);
-    let assets = assets.filter(|_| carries_impact(check.code)).cloned();
+    let assets = report.filter(|_| carries_impact(check.code)).map(|report| report.impact.clone());
+    let possible_impact = possible_impact(alert, Some(result), report);
     let local_impact = assets.clone().filter(|_| is_impact_local(group, Some(result)));
-    let mut details = Details { impact: assets, local_impact, ..Details::default() };
+    let mut details = Details { impact: assets, local_impact, possible_impact, ..Details::default() };
     Some(summarize(&transition, words, &Labels::new(system_name, group, peer, Some(result)), &mut details))
+}
+
+/// Returns what may be down if the alert is firing for a stuck peer.
+fn possible_impact(
+    alert: &Alert,
+    result: Option<&CheckResult>,
+    report: Option<&AssetReport>,
+) -> Option<AssetImpact> {
+    // Don't require a confirmed fault, because a watcher that has just taken over may only suspect the peer.
+    let is_stuck = alert.fired && result?.cause() == Some(CauseKind::MonitoringStuck);
+    report.filter(|_| is_stuck).map(|report| report.worst_case().impact)
 }
 
 fn event_text(
@@ -178,11 +191,15 @@ fn summarize(
     description += &summary::diagnosis(&alert.diagnosis);
     // Mention the impact only if the alert has fired and is still open. A suspected outage is unconfirmed,
     // and at the time of a resolution, healthy streams may still be electing their leaders.
-    let impact = details.impact.as_ref().filter(|_| alert.is_open() && alert.fired);
-    let is_local = details.local_impact.is_some();
-    let side = if is_local { "Impact from here: " } else { "Impact: " };
+    let impact = details.possible_impact.as_ref().or(details.impact.as_ref());
+    let impact = impact.filter(|_| alert.is_open() && alert.fired);
+    let (kind, label) = match (&details.possible_impact, &details.local_impact) {
+        (Some(_), _) => (ImpactKind::Possible, "Possible impact"),
+        (None, Some(_)) => (ImpactKind::Local, "Impact from here"),
+        (None, None) => (ImpactKind::Certain, "Impact"),
+    };
     description.extend(
-        impact.and_then(AssetImpact::description).map(|description| format!(". {side}{description}")),
+        impact.and_then(AssetImpact::description).map(|description| format!(". {label}: {description}")),
     );
     if let Some(catch_up) =
         details.catch_up.as_ref().filter(|catch_up| catch_up.state != CatchUpState::CaughtUp)
@@ -205,7 +222,7 @@ fn summarize(
         group_peers: &labels.group_peers,
         places: &labels.places,
         impact,
-        is_local,
+        impact_kind: kind,
         peers: peers.as_deref(),
     }
     .line()

@@ -36,6 +36,10 @@ pub struct Details {
     /// offline may still be serving clients behind a partition, or in another cluster of a supercluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_impact: Option<AssetImpact>,
+    /// The impact if the replicas on the unresponsive peers don't work. Present if the alert's peer is running
+    /// but stuck, which `impact` doesn't count, because sometimes only the server's monitoring is stuck.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub possible_impact: Option<AssetImpact>,
     /// The incident ID of the lost quorum (META_006) that this alert is part of. Page only for the lost
     /// quorum. If the peer is still offline once the quorum is restored, an event without this field follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -65,7 +69,8 @@ impl Details {
     pub(super) fn drop_entry(&mut self) -> Option<&'static str> {
         let description = self.description.take().map(|_| "description");
         description.or_else(|| {
-            let lists = [&mut self.impact, &mut self.local_impact].into_iter().flatten();
+            let lists =
+                [&mut self.impact, &mut self.local_impact, &mut self.possible_impact].into_iter().flatten();
             (lists.filter_map(|impact| impact.worst.pop()).count() > 0).then_some("worst")
         })
     }

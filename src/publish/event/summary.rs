@@ -286,9 +286,7 @@ pub(super) fn suspected(name: &str, result: Option<&CheckResult>) -> String {
             format!("{name} is unreachable from metawatch, but still in contact with the meta leader")
         }
         Some(CauseKind::MonitoringStuck) => {
-            format!(
-                "{name} is in the meta group, but its monitoring is stuck (it responds to STATSZ, but not JSZ)"
-            )
+            format!("{name} may be stuck (it responds to STATSZ, but not JSZ)")
         }
         Some(CauseKind::Unlisted) => {
             format!("{name} is following the meta leader, but is missing from its peer list")
@@ -481,6 +479,14 @@ pub fn without_a_list(group: &GroupView) -> String {
 
 /// Returns text such as `2 of 3 peers online, one more failure would take down the JetStream API`.
 pub fn peers_online(group: &GroupView, impact: Impact) -> String {
+    if impact.failures_left > Some(0) && counts_silent_peer(group, impact) {
+        return format!("{}, but only {} responding", peers_online_briefly(group, impact), group.answering);
+    }
+    peers_online_as_listed(group, impact)
+}
+
+/// Like [`peers_online`], but ignores whether the online peers respond, for input in which some were not polled.
+pub(crate) fn peers_online_as_listed(group: &GroupView, impact: Impact) -> String {
     let (first, rest) = numbers(group, impact);
     rest.map_or_else(|| first.clone(), |rest| format!("{first}, {rest}"))
 }
@@ -554,6 +560,13 @@ fn numbers(group: &GroupView, impact: Impact) -> (String, Option<String>) {
         left => failures_survived(left),
     };
     (online, Some(left))
+}
+
+/// Whether the online peers include one that has missed the last poll. Its disk may be hung, so the group may
+/// tolerate fewer failures than the count suggests.
+fn counts_silent_peer(group: &GroupView, impact: Impact) -> bool {
+    impact.online > Some(group.answering)
+        && group.peers.iter().any(|peer| peer.online && peer.symptoms.silence.is_some())
 }
 
 /// Describes how many more peer failures the group can survive.

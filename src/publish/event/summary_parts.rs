@@ -35,10 +35,30 @@ pub(crate) struct SummaryParts<'a> {
     /// The clusters and other servers that the headline may name in a supercluster.
     pub(crate) places: &'a [String],
     pub(crate) impact: Option<&'a AssetImpact>,
-    /// Whether the unavailable streams and consumers may still work on the other side of a partition.
-    pub(crate) is_local: bool,
+    pub(crate) impact_kind: ImpactKind,
     /// How many peers are online.
     pub(crate) peers: Option<&'a str>,
+}
+
+/// How certain it is that the streams which an impact lists as unavailable are down.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum ImpactKind {
+    #[default]
+    Certain,
+    /// The streams may still work on the other side of a partition.
+    Local,
+    /// The streams depend on a stuck server, and work if only its monitoring is stuck.
+    Possible,
+}
+
+impl ImpactKind {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Certain => "Down",
+            Self::Local => "Down from here",
+            Self::Possible => "May be down",
+        }
+    }
 }
 
 /// One level of detail for a summary. Shorter forms are tried until the summary fits.
@@ -121,7 +141,7 @@ impl SummaryParts<'_> {
 
     /// Returns the part of the summary after the headline, such as `. Down: LOGS. 2 of 3 peers online.`
     fn rest(&self, form: Form) -> String {
-        let label = if self.is_local { "Down from here" } else { "Down" };
+        let label = self.impact_kind.label();
         let down = self
             .impact
             .and_then(|it| Some(format!("{label}: {}", unavailable(it, form.streams?, form.name_max)?)));
@@ -277,7 +297,7 @@ mod tests {
                 headline: &headline,
                 group_peers: &peers,
                 impact: Some(&impact),
-                is_local: true,
+                impact_kind: ImpactKind::Local,
                 ..SummaryParts::default()
             };
             assert_eq!(parts.line(), format!("prod: quorum lost, JetStream API down. {expected}"));
@@ -298,7 +318,7 @@ mod tests {
                 server,
                 places: &places,
                 impact,
-                is_local: true,
+                impact_kind: ImpactKind::Local,
                 ..SummaryParts::default()
             }
             .line()

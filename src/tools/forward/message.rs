@@ -58,6 +58,8 @@ pub(crate) struct Message {
     /// The streams and consumers that are down or degraded, as one line.
     pub(super) impact: String,
     down: String,
+    /// The streams and consumers that depend on a stuck server.
+    may_be_down: String,
     degraded: String,
     /// Whether the impact is only the view from one side of a partition, so that the streams may work on the
     /// other side.
@@ -104,7 +106,9 @@ impl Message {
         // Prefer `local_impact`, the impact as seen from one side of a partition. Watchers of 0.4.0 omit
         // `impact` when they send it.
         let is_local = !event["local_impact"].is_null();
-        let [down, degraded] = affected(&event, is_local).map(|assets| sentence(&assets));
+        let assets_in = |field| affected(&event, field).map(|assets| sentence(&assets));
+        let [down, degraded] = assets_in(if is_local { "local_impact" } else { "impact" });
+        let [may_be_down, _] = assets_in("possible_impact");
         let advice: Vec<Advice> = list("/advice")
             .filter(|_| state != "resolved")
             .filter_map(|advice| Advice::deserialize(advice).ok())
@@ -126,6 +130,7 @@ impl Message {
             impact: sentence(
                 &labelled(&[
                     (if is_local { "down from here: " } else { "down: " }, &down),
+                    ("may be down: ", &may_be_down),
                     ("degraded: ", &degraded),
                 ])
                 .join("; "),
@@ -140,6 +145,7 @@ impl Message {
             status,
             summary,
             down,
+            may_be_down,
             degraded,
             is_local,
             event,
@@ -186,13 +192,14 @@ impl Message {
         let is_described = self.because.iter().all(|reason| description.contains(&reason.to_lowercase()));
         let because =
             if is_described { String::new() } else { shortened(&self.because.join("; "), SENTENCE_MAX) };
-        let [down, degraded, then] = if is_over {
-            ["Was down: ", "Was degraded: ", "At that time: "]
+        let [down, may_be_down, degraded, then] = if is_over {
+            ["Was down: ", "May have been down: ", "Was degraded: ", "At that time: "]
         } else {
-            [if self.is_local { "Down from here: " } else { "Down: " }, "Degraded: ", ""]
+            [if self.is_local { "Down from here: " } else { "Down: " }, "May be down: ", "Degraded: ", ""]
         };
         let mut lines = labelled(&[
             (down, &self.down),
+            (may_be_down, &self.may_be_down),
             (degraded, &self.degraded),
             (then, &self.description),
             ("Because: ", &because),
@@ -260,16 +267,16 @@ pub(super) fn advice_text(advice: &Advice) -> String {
         .map_or_else(|| action.to_string(), |command| format!("{action}: {}", printable(command)))
 }
 
-/// Describes the unavailable assets and the degraded assets, as in `3 streams (APP/LOGS, APP/JOBS, …)`. A
-/// description is empty if there are no such assets.
-fn affected(event: &Value, is_local: bool) -> [String; 2] {
+/// Describes the unavailable assets and the degraded assets in one of an event's impact fields, as in
+/// `3 streams (APP/LOGS, APP/JOBS, …)`. A description is empty if there are no such assets.
+fn affected(event: &Value, field: &str) -> [String; 2] {
     // Omit the impact from a resolution. Right after a recovery, healthy streams look down because they are
     // still electing a leader.
     if event["state"] == "resolved" {
         return Default::default();
     }
-    let impact = &event[if is_local { "local_impact" } else { "impact" }];
-    let Ok(AssetImpact { streams, consumers, complete, worst, .. }) = AssetImpact::deserialize(impact) else {
+    let Ok(AssetImpact { streams, consumers, complete, worst, .. }) = AssetImpact::deserialize(&event[field])
+    else {
         return Default::default();
     };
     let (down, degraded): (Vec<_>, Vec<_>) = worst.iter().partition(|asset| asset.is_unavailable());

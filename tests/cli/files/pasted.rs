@@ -25,7 +25,7 @@ fn each_line(text: &str, prefix: &str, ending: &str) -> String {
 #[test]
 fn pasted_report_is_labeled_as_leader_view_only() {
     for (name, code, status, view) in [
-        ("healthy.txt", 0, "3 of 3 peers online", "domain hub, cluster c, leader n2"),
+        ("healthy.txt", 0, "3 of 3 peers online, can tolerate 1 failure", "domain hub, cluster c, leader n2"),
         ("supercluster.txt", 0, "4 of 4 peers online", "leader w14"),
         ("down.txt", 2, "n3 is offline", "FrozcP41"),
         ("ascii.txt", 2, "bus-2 is offline", "leader bus-0"),

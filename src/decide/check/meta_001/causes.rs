@@ -40,6 +40,8 @@ pub(super) const CAUSES: &[CauseRule] = &[
               &[stop_announced]),
     cause(Plain(Kind::DownBeforeTerm),       &[FlaggedOffline, NeverHeard],          &[RespondsToJsz],
               &[before_term, silence]),
+    cause(Plain(Kind::MonitoringStuck),      &[Stuck],                               &[LeaderLostContact],
+              &[silence, leader_hears, traffic_on_routes, only_statsz]),
     cause(ProbableCause::Overloaded,         &[OverloadedLeader],                    &[],
               &[silence, routes_held, message_flood]),
     cause(ProbableCause::CutOffFromLeader,   &[RespondsToStatsz, RespondsButCutOff], &[RespondsToJsz],
@@ -168,6 +170,7 @@ fn headline(probable_cause: ProbableCause, examined: &ExaminedPeer<'_>) -> Optio
             let own = disconnected_own_server(examined.group, examined.peer, examined.context)?.label();
             Some(format!("is in contact with the leader, but its route to {own} is probably down"))
         }
+        Plain(Kind::MonitoringStuck) if examined.has(Stuck) => sentence("is stuck (hung disk or overload)"),
         ProbableCause::Busy | ProbableCause::Overloaded => {
             sentence("is running, but not responding in time (probably overloaded)")
         }

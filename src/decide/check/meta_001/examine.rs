@@ -13,7 +13,7 @@ use crate::base::stamp::Stamp;
 use crate::decide::check::announced::STARTING_MAX;
 use crate::decide::check::returning::{has_returned, is_behind_a_catch_up, may_miss_heartbeats};
 use crate::decide::check::unreachable::disconnected_own_server;
-use crate::decide::check::{Context, Finding, Verdict, meta_103, meta_104};
+use crate::decide::check::{CauseKind, Context, Finding, Verdict, meta_103, meta_104};
 use crate::observe::view::{Answer, Contact, GroupView, MESH_MAX, MetaHealth, PeerView, Streak};
 use crate::observe::wire::{AnnouncementKind, Row, responds_in_lame_duck_mode};
 
@@ -134,13 +134,23 @@ fn path_facts(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Fact
     let sends = !symptoms.still_receive.is_empty() || history.is_flooding(group, peer);
     let is_reachable =
         history.is_within_reach(group, peer) && disconnected_own_server(group, peer, context).is_none();
+    let is_delayed = is_behind_a_catch_up(group, peer, context);
+    // A stuck follower can leave its routes idle, which must not resolve its alert after a takeover.
+    let was_reported_stuck = || {
+        let finding = Finding::new(&super::CHECK, group, Some(peer.id), Verdict::Unknown);
+        (context.known.announced)(&finding) == Some(CauseKind::MonitoringStuck)
+    };
     Facts::default()
         .with(OwnServerIsolated, history.started_alone(group).is_some() && !was_down)
         // If only our own server's route to the peer is missing, let META_104 report that. Its text is the
         // same whichever server the watcher is connected to.
-        .with(OwnRouteMissing, lacks_route && leader_hears && meta_104::CHECK.is_chosen(context.rules))
+        .with(
+            OwnRouteMissing,
+            lacks_route && leader_hears && meta_104::CHECK.is_chosen(context.rules) && !was_reported_stuck(),
+        )
         .with(SlowToRespond, (sends || peer.has_other_sign_of_life()) && is_reachable)
-        .with(DelayedByCatchUp, is_behind_a_catch_up(group, peer, context))
+        .with(Stuck, history.is_stuck(group, peer) && symptoms.is_running() && !is_delayed)
+        .with(DelayedByCatchUp, is_delayed)
         .with(StillSending, may_miss_heartbeats(peer))
 }
 

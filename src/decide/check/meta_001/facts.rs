@@ -91,7 +91,8 @@ pub(super) enum Fact {
     /// known to be down.
     OwnServerIsolated,
     /// The server that metawatch is connected to has no route to the peer, but the leader has heard from the
-    /// peer within 2 s. This holds only if META_104, which reports the route, is enabled.
+    /// peer within 2 s. This holds only if META_104, which reports the route, is enabled, and the peer's alert
+    /// is not firing because it is stuck.
     OwnRouteMissing,
     /// A server of the group has restarted or reconnected in the last 2 minutes, and this peer's responses
     /// may be queued behind the catch-up traffic.
@@ -102,6 +103,9 @@ pub(super) enum Fact {
     /// The peer is probably just slow: our requests can reach it, and it is sending on its routes or gives an
     /// [`OtherSignOfLife`].
     SlowToRespond,
+    /// The peer is running, but has not responded for 60 s in which our requests could reach it. This never
+    /// holds together with [`DelayedByCatchUp`].
+    Stuck,
 
     // Facts that `Facts::with_derived` derives from those above.
     /// The peer is [`Silent`], and gives no [`OtherSignOfLife`]. Messages on its routes do not count here.

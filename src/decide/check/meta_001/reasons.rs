@@ -177,8 +177,8 @@ pub(super) fn leader_hears(examined: &ExaminedPeer<'_>) -> Option<String> {
     Some(format!("the leader heard from it {} ago", human_duration(ago)))
 }
 
-pub(super) fn only_statsz(_: &ExaminedPeer<'_>) -> Option<String> {
-    sentence("it responds to STATSZ, but not JSZ")
+pub(super) fn only_statsz(examined: &ExaminedPeer<'_>) -> Option<String> {
+    sentence("it responds to STATSZ, but not JSZ").filter(|_| examined.peer.symptoms.answers_statsz)
 }
 
 pub(super) fn has_routes(examined: &ExaminedPeer<'_>) -> Option<String> {

@@ -22,6 +22,7 @@ pub(super) const TABLE: &[Rule] = &[
     rule("out_of_sight",        &[HasEvidence, OwnServerIsolated],                         &[StopAnnounced],       Suspect),
     rule("lost_without_leader", &[Leaderless, NoSignOfLifeOrDisabled, OutageCorroborated], &[],                    Fault),
     rule("lost_with_quorum",    &[Leaderless, NoSignOfLifeOrDisabled, QuorumGone],         &[BrieflyNoSignOfLife], Fault),
+    rule("stuck",               &[Silent, Stuck],                                          &[],                    Fault),
     rule("route_missing",       &[OnlySilent, OwnRouteMissing],                            &[InCrashLoop],         Clear),
     rule("catching_up",         &[OnlySilent, DelayedByCatchUp],                           &[],                    Unknown),
     rule("suspected",           &[HasEvidence],                                            &[],                    Suspect),

@@ -18,6 +18,7 @@ const BASIC: &[Fact] = &[
 #[rustfmt::skip]
 const SPECIAL: &[Fact] = &[
     OwnServerIsolated, OwnRouteMissing, DelayedByCatchUp, StillSending, InCrashLoop, CannotWrite, RespondsButCutOff,
+    Stuck,
 ];
 #[rustfmt::skip]
 const DERIVED: &[Fact] = &[
@@ -57,7 +58,9 @@ fn released(facts: Facts, basis: Basis) -> (Verdict, Option<Grounds>) {
 
     let congested = is(DelayedByCatchUp) && is(StillSending) && !is(StopAnnounced);
     let out_of_sight = witnesses > 0 && is(OwnServerIsolated) && !is(StopAnnounced);
-    let observed = proven || (!congested && (lost_by_leader || (lost_without_leader && !out_of_sight)));
+    let stuck = is(Silent) && is(Stuck);
+    let observed =
+        proven || (!congested && (lost_by_leader || ((lost_without_leader || stuck) && !out_of_sight)));
     match () {
         () if is(FlaggedOffline) && !(is(RespondsAsPeer) && is(FlagUnconfirmed)) => {
             (Verdict::Fault, Some(Grounds::Reported))
@@ -87,7 +90,7 @@ fn rule_table_matches_reference_implementation() {
             assert_eq!(rule.verdict(basis), released(facts, basis), "{}: {facts:?}", rule.name);
         }
     };
-    // All 2^28 combinations would take too long. No row requires more than three facts, so sets of up to six
+    // All 2^29 combinations would take too long. No row requires more than three facts, so sets of up to six
     // facts cover every pair of rows.
     for_each_combination(Facts::default(), &[BASIC, SPECIAL].concat(), 6, &mut compare);
     for_each_combination(Facts::default(), BASIC, BASIC.len(), &mut compare);

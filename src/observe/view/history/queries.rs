@@ -26,6 +26,11 @@ impl History {
         self.group(group)?.peers.get(&peer)?.trackers.silence.last_sign_of_life()
     }
 
+    /// Whether a peer has left `JSZ` unanswered for too long while it was running and reachable.
+    pub(crate) fn is_stuck(&self, group: &GroupView, peer: &PeerView) -> bool {
+        self.trackers_of(group, peer).is_some_and(|of| of.stuck.is_stuck())
+    }
+
     pub(crate) fn restarts(&self, group: &GroupView) -> Option<&Restarts> {
         Some(&self.group(&group.key)?.restarts)
     }

@@ -146,6 +146,7 @@ impl History {
         let Some(peer) = group.peers.get_mut(&server.peer) else { return };
         peer.trackers.change(|trackers| {
             trackers.silence.on_late_response(at);
+            trackers.stuck.on_late_response(trackers.silence.streak());
             trackers.announcement.on_response(at, Some(&server.id));
         });
     }

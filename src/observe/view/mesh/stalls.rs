@@ -9,14 +9,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::base::name::PeerId;
+use crate::base::rules::ROUTE_IDLE_MAX;
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::EpochData;
 use crate::observe::view::PeerView;
 use crate::observe::wire::version;
 
-/// The longest time between two messages on a working route (measured: 12.5 s).
-const IDLE_MAX: Duration = Duration::from_secs(13);
-/// Replaces [`IDLE_MAX`] for servers before 2.10.21.
+/// Replaces [`ROUTE_IDLE_MAX`] for servers before 2.10.21.
 const IDLE_MAX_OF_OLD: Duration = Duration::from_secs(33);
 /// Once an idle route is within this time of counting as stalled, every epoch requests its message count.
 const STALL_CHECK_WINDOW: Duration = Duration::from_secs(4);
@@ -89,5 +88,5 @@ impl RouteStalls {
 fn idle_max(sender: &PeerView, receiver: &PeerView) -> Duration {
     let load = sender.load.as_ref().or(receiver.load.as_ref());
     let is_new = load.is_some_and(|load| version::has_frequent_heartbeats(load.version.as_str()));
-    if is_new { IDLE_MAX } else { IDLE_MAX_OF_OLD }
+    if is_new { ROUTE_IDLE_MAX } else { IDLE_MAX_OF_OLD }
 }

@@ -119,6 +119,13 @@ impl RouteTracker {
         self.flooded && self.received.values().any(|count| count.until.since(count.since) < STANDSTILL_MIN)
     }
 
+    /// Whether some server was still receiving messages from the peer when it last reported its routes. Reports
+    /// that are older than `age_max` don't count.
+    pub(crate) fn is_sending(&self, now: Stamp, age_max: Duration) -> bool {
+        let mut recent = self.received.values().filter(|count| now.since(count.until) <= age_max);
+        recent.any(|count| count.grew && count.until.since(count.since) <= HEARD_LATELY)
+    }
+
     pub(crate) fn on_route_from(&mut self, cluster: &Name) {
         self.cluster.get_or_insert_with(|| cluster.clone());
     }

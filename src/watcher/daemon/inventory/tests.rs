@@ -4,6 +4,7 @@ mod listing;
 mod losses;
 mod outputs;
 mod stop_gate;
+mod stuck;
 mod writes;
 
 use std::time::Duration;
@@ -18,6 +19,7 @@ use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
 use crate::pipeline::{Pipeline, Settings};
 use crate::publish::event::Monitor;
+use crate::tools::asset_reports::ImpactList;
 
 /// A pipeline on a fake cluster, whose inventory refreshes complete immediately.
 struct Watcher {
@@ -124,6 +126,13 @@ impl Watcher {
             json!({"server": {"id": target.run}, "data": data}).to_string().as_bytes(),
             &target.run,
         )
+    }
+
+    /// Polls once more, and returns the output of `metawatch impact`.
+    fn impact(&mut self) -> ImpactList {
+        let gathered = self.cluster.epoch(|number, now, timeout| self.pipeline.plan(number, now, timeout));
+        let step = self.pipeline.step(&gathered);
+        ImpactList::new(&step.view, self.pipeline.assets())
     }
 
     fn report(&self) -> &AssetReport {

@@ -22,13 +22,13 @@ fn headlines(events: &[Value]) -> Vec<String> {
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn write_error_critical_if_stream_unavailable() {
+fn severity_of_write_errors_and_stopped_nodes() {
     let cases: [(&[_], &str); 6] = [
         (
             &[(3, "R1", NO_SPACE)],
             "critical c: APP/R1 unavailable: s3 cannot write (no space left on device).",
         ),
-        (&[(2, "R3", NO_SPACE)], "warning c: APP/R3 degraded: s2 cannot write (no space left on device)."),
+        (&[(2, "R3", NO_SPACE)], "critical c: APP/R3 degraded: s2 cannot write (no space left on device)."),
         (
             &[(2, "R3", NO_SPACE), (3, "R3", NO_SPACE)],
             "critical c: APP/R3 unavailable: s2, s3 cannot write (no space left on device).",
@@ -52,7 +52,7 @@ fn write_error_critical_if_stream_unavailable() {
 }
 
 #[test]
-fn write_error_on_leader_is_critical_until_leader_changes() {
+fn write_error_on_leader_stays_critical_after_leader_changes() {
     let mut watcher = healthy_watcher();
     watcher.errors = vec![(1, "R3", NO_SPACE)];
     assert!(headlines(&watcher.run(40))[0].contains("critical c: APP/R3 unavailable"));
@@ -65,7 +65,21 @@ fn write_error_on_leader_is_critical_until_leader_changes() {
     for row in ["/cluster/replicas/0/active", "/cluster/replicas/1/active"] {
         watcher.cluster.change(1, "R3", row, 20_000_000_000_u64);
     }
-    assert!(headlines(&watcher.run(40))[0].contains("warning c: APP/R3 degraded"));
+    assert!(headlines(&watcher.run(40))[0].contains("critical c: APP/R3 degraded"));
+}
+
+#[test]
+fn write_error_on_follower_pages_until_its_server_is_back() {
+    let mut watcher = healthy_watcher();
+    watcher.errors = vec![(2, "R3", NO_SPACE)];
+    let events = watcher.run(40);
+    assert!(headlines(&events)[0].starts_with("META_107 firing critical c: APP/R3 degraded"));
+    assert!(events[0]["advice"].to_string().contains("may have stopped delivering"));
+    assert!(watcher.impact().text().contains("Consumers whose leader is on s2 may have stopped"));
+    watcher.cluster.dead.insert(2);
+    assert!(watcher.run(30).iter().all(|event| event["check"] == "META_001"));
+    (watcher.cluster.dead, watcher.errors, watcher.cluster.restarts) = ([].into(), vec![], vec![2]);
+    assert!(headlines(&watcher.run(10)).iter().any(|it| it.starts_with("META_107 resolved")));
 }
 
 #[test]

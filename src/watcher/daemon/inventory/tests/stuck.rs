@@ -1,0 +1,67 @@
+//! Tests for the impact of servers that are running, but don't respond.
+
+use super::*;
+
+/// Returns a watcher beside s3, just after these servers have stopped responding.
+fn with_silent(servers: &[u8]) -> Watcher {
+    let cluster = FakeCluster::new(3, &[("R1", &[3]), ("R3", &[1, 2, 3]), ("FAR", &[1])]);
+    let mut watcher = Watcher::new(FakeCluster { connected_to: "s3", ..cluster });
+    watcher.run(3);
+    watcher.cluster.mute.extend(servers);
+    watcher
+}
+
+#[test]
+fn stuck_server_page_names_streams_that_may_be_down() {
+    for (servers, rest) in [(&[3][..], "R1. 2 of 3 peers online."), (&[2, 3], "R3, R1. 2 of 3 peers online.")]
+    {
+        let events = with_silent(servers).run(65);
+        let page = events.iter().find(|event| event["state"] == "firing").unwrap();
+        assert_eq!(page["summary"], format!("c: s3 is stuck (hung disk or overload). May be down: {rest}"));
+        assert_eq!(page["possible_impact"]["streams"]["unavailable"], servers.len());
+        assert_eq!(page["impact"]["streams"]["unavailable"], 0);
+        assert!(page["advice"][0]["do"].as_str().unwrap().contains("waiting for its disk"), "{page:#}");
+    }
+}
+
+#[test]
+fn impact_names_silent_peer_from_first_missed_poll() {
+    let impact = with_silent(&[3]).impact();
+    assert_eq!(
+        impact.text(),
+        "streams on s3 may be down\n\
+         s3 did not list its streams. It may be unreachable, overloaded or waiting for its disk.\n\n\
+         May be down:\n  stream APP/R1: 0 of 1 replicas responding\n"
+    );
+    let document = json!(impact);
+    assert_eq!(document["unresponsive"], json!(["s3"]));
+    assert_eq!(document["complete"], false);
+    assert_eq!(document["possibly_unavailable"][0]["stream"], "R1");
+}
+
+#[test]
+fn impact_names_peer_that_responds_only_to_polls() {
+    let mut watcher = with_silent(&[]);
+    assert_eq!(json!(watcher.impact())["unresponsive"], json!([]));
+    watcher.ignores_refresh = Some(2);
+    watcher.cluster.assets.insert("NEW".into(), vec![1]);
+    watcher.run(5);
+    assert_eq!(json!(watcher.impact())["unresponsive"], json!(["s2"]));
+}
+
+#[test]
+fn silent_peer_does_not_count_towards_tolerated_failures() {
+    assert_description_has(&with_silent(&[3]).run(5)[0], "3 of 3 peers online, but only 2 responding");
+}
+
+/// Before nats-server 2.15, followers list no peers, so a command that starts during the fault has no peer list.
+#[test]
+fn impact_names_silent_peers_without_peer_list() {
+    for (mute, names) in [(&[1][..], json!(["s1"])), (&[1, 2], json!(["s1", "s2"]))] {
+        let mut cluster = FakeCluster::new(3, &[("R3", &[1, 2, 3])]);
+        (cluster.mute, cluster.followers_list_peers) = (mute.iter().copied().collect(), false);
+        let mut command = Watcher::new(cluster);
+        command.run(2);
+        assert_eq!(json!(command.impact())["unresponsive"], names);
+    }
+}
