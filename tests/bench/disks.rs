@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::cluster::application::Application;
-use crate::cluster::disk::Disk;
+use crate::cluster::disk::{Disk, succeeds};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout};
@@ -92,7 +92,7 @@ async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String>
     }
 
     match fault {
-        Fault::ReadOnly => succeeds(Command::new("mount").args(["-o", "remount,abort"]).arg(disk.dir()))?,
+        Fault::ReadOnly => disk.abort()?,
         Fault::WriteError => cluster.fail_writes(&victim).await?,
         Fault::Full => {
             let mut file = fs::File::create(disk.dir().join("ballast"))?;
@@ -121,12 +121,4 @@ async fn move_store(cluster: &mut Cluster, server: &str, disk: &Disk) -> io::Res
     os::unix::fs::symlink(disk.dir().join("js"), store)?;
     cluster.boot(server)?;
     cluster.wait_until_healthy().await
-}
-
-fn succeeds(command: &mut Command) -> io::Result<()> {
-    if command.status()?.success() {
-        Ok(())
-    } else {
-        Err(io::Error::other(format!("{command:?} has failed")))
-    }
 }

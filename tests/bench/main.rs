@@ -18,6 +18,7 @@ mod faults;
 #[expect(dead_code, reason = "the fleet benchmark uses the rest")]
 mod figures;
 mod fuzz;
+mod host_faults;
 mod inventory;
 mod memory;
 mod network;
@@ -52,6 +53,9 @@ commands:
            needs Alertmanager; takes --fault and --version; about 2 minutes a round
   disks    from a broken disk or a one-way cut to the pager, for a follower and the leader on four versions; needs root;
            about 5 minutes
+  host-faults  freezes and breaks disks, takes away file descriptors and delays the leader while an application runs, on
+           nats-server 2.12 and 2.15, and checks that each outage pages and resolves; needs root and Alertmanager; takes
+           --version, --jobs, a directory in --record, and rows in --fault; about 3 minutes a row
   network [N …] cuts hosts, pairs and single directions by dropping packets, among so many hosts [default: 3 5], and
            counts the pages; needs root, ip, nft and Alertmanager; takes --seed, --fault, and a directory for the logs in
            --record; about 40 minutes a round for each size
@@ -82,7 +86,7 @@ options:
   --percent N    the size of `stops` and `inventory` [default: 100]
   --version V    their nats-server [default: 2.10.25 and 2.15.1]
   --against PATH another build of metawatch, with which `inventory` and `network LAYOUT` compare this one
-  --jobs N       how many trials `network LAYOUT` and `topologies` run at once [default: 4]
+  --jobs N       how many trials `network LAYOUT`, `topologies` and `host-faults` run at once [default: 4]
   --seed N       other random choices for `churn`, `network` and `stops` [default: 1]
   --nats PATH    the nats CLI to compare with [default: the one on PATH; without one the comparison is left out]
   -h, --help     this text
@@ -199,11 +203,17 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
     let usual: &[&str] = match arguments.command.as_str() {
         "stops" if arguments.busy => &stops::busy::VERSIONS,
         "stops" => &stops::VERSIONS,
-        "network" | "topologies" => &network::supercluster::VERSIONS,
+        "network" | "topologies" | "host-faults" => &network::supercluster::VERSIONS,
         _ => &assets::VERSIONS,
     };
     let versions = arguments.version.as_deref().map_or(usual.to_vec(), |version| vec![version]);
     let (percent, record) = (arguments.percent, arguments.churn.record.as_deref());
+    let table = network::topologies::Plan {
+        versions: &versions,
+        filter: &arguments.fault,
+        jobs: arguments.jobs,
+        record,
+    };
     match arguments.command.as_str() {
         "stops" => {
             let plan = stops::Plan {
@@ -243,11 +253,8 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
             let (rounds, seed, version) = (*rounds, churn.seed, version.as_deref());
             network::run(&network::Plan { sizes, rounds, seed, fault, version, record }).await
         }
-        "topologies" => {
-            let (filter, jobs) = (&arguments.fault, arguments.jobs);
-            network::topologies::run(&network::topologies::Plan { versions: &versions, filter, jobs, record })
-                .await
-        }
+        "topologies" => network::topologies::run(&table).await,
+        "host-faults" => tokio::task::LocalSet::new().run_until(host_faults::run(&table)).await,
         "inventory" => match &arguments.against {
             Some(other) => inventory::compare(&versions, percent, other).await,
             None => inventory::run(&versions, percent).await,

@@ -9,13 +9,13 @@ use tokio::task::JoinHandle;
 /// Runs tasks on a separate thread, so that they and the test cannot block each other. The tasks are
 /// cancelled on drop.
 #[derive(Debug)]
-pub(super) struct Background {
+pub struct Background {
     runtime: Handle,
     _alive: oneshot::Sender<()>,
 }
 
 impl Background {
-    pub(super) fn start() -> io::Result<Self> {
+    pub fn start() -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let (alive, dropped) = oneshot::channel::<()>();
         let background = Self { runtime: runtime.handle().clone(), _alive: alive };
@@ -23,7 +23,7 @@ impl Background {
         Ok(background)
     }
 
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         self.runtime.spawn(task)
     }
 }

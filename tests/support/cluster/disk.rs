@@ -1,5 +1,6 @@
-//! A disk that can be made to hang.
+//! A disk that can be made to hang or fail.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -42,13 +43,29 @@ impl Disk {
         self.frozen = frozen;
         done.is_ok_and(|done| done.success())
     }
+
+    /// Unfreezes the file system if it is frozen.
+    pub fn thaw(&mut self) {
+        if self.frozen {
+            self.set_frozen(false);
+        }
+    }
+
+    /// Makes the file system read-only, as ext4 does after a disk error.
+    pub fn abort(&self) -> io::Result<()> {
+        succeeds(Command::new("mount").args(["-o", "remount,abort"]).arg(&self.at))
+    }
+
+    /// Unmounts and mounts the file system, which makes it writable again.
+    pub fn mount_again(&self) -> io::Result<()> {
+        succeeds(Command::new("umount").arg(&self.at))?;
+        succeeds(Command::new("mount").args(["-o", "loop"]).arg(self.at.with_extension("img")).arg(&self.at))
+    }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        if self.frozen {
-            self.set_frozen(false);
-        }
+        self.thaw();
         // Retry, because an exiting process may still have a file open on the disk.
         for _ in 0..50 {
             if Command::new("umount").arg(&self.at).output().is_ok_and(|done| done.status.success()) {
@@ -56,5 +73,14 @@ impl Drop for Disk {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
+    }
+}
+
+/// Runs a command, and fails unless it exits with 0.
+pub fn succeeds(command: &mut Command) -> io::Result<()> {
+    if command.status()?.success() {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!("{command:?} has failed")))
     }
 }

@@ -6,7 +6,7 @@
 #![expect(clippy::disallowed_methods, reason = "real processes run in real time")]
 
 pub mod application;
-mod background;
+pub mod background;
 pub mod capacity;
 pub mod config;
 pub mod delay;

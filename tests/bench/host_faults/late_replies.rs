@@ -1,0 +1,96 @@
+//! Proxies for the client ports that delay one server's `JSZ` replies, as a long queue of monitoring requests
+//! would. All other messages pass at once.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Mutex, watch};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::cluster::Cluster;
+use crate::cluster::background::Background;
+
+/// The slow server's name, and the delay of its replies.
+type Delay = (String, Duration);
+
+pub(super) struct Proxies {
+    /// The proxies' addresses, in the order of the cluster's servers.
+    pub(super) urls: Vec<String>,
+    delay: watch::Sender<Delay>,
+    _thread: Background,
+}
+
+impl Proxies {
+    pub(super) fn start(cluster: &Cluster) -> io::Result<Self> {
+        let (thread, delay, mut urls) = (Background::start()?, watch::Sender::default(), Vec::new());
+        for name in cluster.names() {
+            let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+            listener.set_nonblocking(true)?;
+            urls.push(format!("nats://{}", listener.local_addr()?));
+            let (address, delay) = (cluster.url(&name).replace("nats://", ""), delay.subscribe());
+            thread.spawn(async move {
+                let listener = TcpListener::from_std(listener).expect("a runtime with I/O");
+                while let Ok((client, _)) = listener.accept().await {
+                    tokio::spawn(relay(client, address.clone(), delay.clone()));
+                }
+            });
+        }
+        Ok(Self { urls, delay, _thread: thread })
+    }
+
+    pub(super) fn delay(&self, server: &str, by: Duration) {
+        self.delay.send_replace((server.to_owned(), by));
+    }
+}
+
+async fn relay(client: TcpStream, address: String, delay: watch::Receiver<Delay>) -> io::Result<()> {
+    let server = TcpStream::connect(address).await?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let ((mut from_client, to_client), (from_server, mut to_server)) =
+        (client.into_split(), server.into_split());
+    tokio::select! {
+        sent = copy(&mut from_client, &mut to_server) => sent.map(drop),
+        received = deliver(from_server, to_client, delay) => received,
+    }
+}
+
+async fn deliver(
+    server: OwnedReadHalf,
+    client: OwnedWriteHalf,
+    delay: watch::Receiver<Delay>,
+) -> io::Result<()> {
+    let (mut server, client, mut held) =
+        (BufReader::new(server), Arc::new(Mutex::new(client)), JoinSet::new());
+    loop {
+        let message = read_message(&mut server).await?;
+        let ((name, delay), text) = (delay.borrow().clone(), String::from_utf8_lossy(&message));
+        if text.contains(&format!(r#"{{"server":{{"name":"{name}""#)) && text.contains(r#""meta_cluster""#) {
+            let client = Arc::clone(&client);
+            held.spawn(async move {
+                sleep(delay).await;
+                client.lock().await.write_all(&message).await
+            });
+        } else {
+            client.lock().await.write_all(&message).await?;
+        }
+    }
+}
+
+/// Reads one protocol line, together with its payload if it has one.
+async fn read_message(server: &mut BufReader<OwnedReadHalf>) -> io::Result<Vec<u8>> {
+    let mut line = String::new();
+    if server.read_line(&mut line).await? == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    let has_payload = line.starts_with("MSG ") || line.starts_with("HMSG ");
+    let size = line.split_whitespace().last().and_then(|size| size.parse::<usize>().ok());
+    let mut payload = vec![0; size.filter(|_| has_payload).map_or(0, |size| size + "\r\n".len())];
+    server.read_exact(&mut payload).await?;
+    Ok([line.into_bytes(), payload].concat())
+}
