@@ -95,6 +95,11 @@ impl Inventory {
         self.hosts.get(&peer).is_some_and(|it| it.listed_ns == self.taken_ns && it.run.as_ref() == Some(run))
     }
 
+    fn has_stream(&self, key: &AssetKey) -> bool {
+        let mut names = self.placements.iter().filter_map(|placement| placement.streams.get(&key.account));
+        names.any(|names| names.contains(&key.stream))
+    }
+
     /// Returns how long these assets had been unhealthy as of the last refresh; `None` if they are healthy.
     /// The time since then is excluded, because they may have recovered.
     pub(crate) fn unhealthy_for(&self, placement: &Placement) -> Option<Duration> {

@@ -21,6 +21,8 @@ use crate::observe::replication::{JudgedAsset, ReplicaState, quorum};
 
 /// How many streams of one loss are remembered by name.
 const NAMED_MAX: usize = 100;
+/// How long after it was last seen a vanished stream's sequence is kept, in milliseconds.
+const VANISHED_KEPT_MS: i64 = 7 * 86_400_000;
 
 /// The last sequences of the streams that have had a message, by account and stream.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -92,6 +94,23 @@ impl StreamSequences {
     pub(super) fn keep(&mut self, key: &AssetKey, before: &Self) {
         let ObservedSequence(sequence, seen_ms, _) = before.get(key).unwrap_or_default();
         self.set(key, ObservedSequence(sequence, seen_ms, false));
+    }
+
+    /// Carries over the sequences of the streams that vanished with their servers, because they may return empty.
+    pub(super) fn keep_vanished(
+        &mut self,
+        before: &Self,
+        now_ns: i64,
+        has_vanished: impl Fn(&AssetKey) -> bool,
+    ) {
+        for (account, streams) in &before.0 {
+            for (stream, ObservedSequence(_, seen_ms, _)) in streams {
+                let key = AssetKey { account: account.clone(), stream: stream.clone(), consumer: None };
+                if (now_ns / 1_000_000).saturating_sub(*seen_ms) < VANISHED_KEPT_MS && has_vanished(&key) {
+                    self.keep(&key, before);
+                }
+            }
+        }
     }
 
     /// Records a stream's last sequence. Returns the previous, higher sequence if a message loss is

@@ -114,6 +114,7 @@ impl InventoryRefresh {
             kept.extend(builder.add_unlisted_stream(&key, placement).then_some(key));
         }
         builder.record_restart_losses();
+        builder.keep_vanished_sequences();
         // A consumer that no server lists counts as deleted, with two exceptions. Its stream may be unlisted
         // too but still in the inventory. Or its stream is listed, but each of the consumer's servers is
         // silent or has no meta leader.
@@ -139,18 +140,23 @@ impl InventoryRefresh {
         self.before.hosts.get(&peer).is_some_and(|host| host.run.as_ref() == Some(run))
     }
 
+    /// Whether the snapshot has these assets unless they were deleted, because a server that held them has kept
+    /// running.
+    fn would_list(&self, Placement { members, condition, .. }: &Placement, snapshot: &AssetSnapshot) -> bool {
+        members.iter().any(|peer| {
+            snapshot.servers.get(peer).is_some_and(|server| self.has_stayed(*peer, &server.run))
+                && condition.flaws.get(peer) != Some(&ReplicaState::Missing)
+        })
+    }
+
     /// Returns the previously known assets that are missing from the snapshot. An asset that disappeared from
     /// a continuously running server was deleted, and is left out.
     fn unlisted<'a>(
         &'a self,
         snapshot: &'a AssetSnapshot,
     ) -> impl Iterator<Item = (AssetKey, &'a Placement)> {
-        let undecided = self.before.placements.iter().filter(|Placement { members, condition, .. }| {
-            let would_list = |peer: &PeerId| {
-                snapshot.servers.get(peer).is_some_and(|server| self.has_stayed(*peer, &server.run))
-                    && condition.flaws.get(peer) != Some(&ReplicaState::Missing)
-            };
-            members.iter().any(|peer| self.is_member(peer)) && !members.iter().any(would_list)
+        let undecided = self.before.placements.iter().filter(|placement| {
+            placement.members.iter().any(|peer| self.is_member(peer)) && !self.would_list(placement, snapshot)
         });
         let keys = undecided.flat_map(|placement| placement.keys().map(move |key| (key, placement)));
         keys.filter(|(key, _)| !snapshot.assets.contains_key(key))
@@ -282,6 +288,17 @@ impl<'a> InventoryBuilder<'a> {
         }
     }
 
+    /// Keeps the sequences of the unlisted streams that no running server has deleted. A stream can look deleted
+    /// for a moment after its server has started with an empty store or was removed, and then return empty.
+    fn keep_vanished_sequences(&mut self) {
+        let (refresh, snapshot) = (self.refresh, self.snapshot);
+        let is_unlisted = |key: &AssetKey| !snapshot.assets.contains_key(key);
+        let watched = refresh.before.placements.iter().filter(|it| refresh.would_list(it, snapshot));
+        let deleted: BTreeSet<AssetKey> = watched.flat_map(Placement::keys).filter(is_unlisted).collect();
+        let has_vanished = |key: &AssetKey| is_unlisted(key) && !deleted.contains(key);
+        self.sequences.keep_vanished(&refresh.before.sequences, self.now_ns, has_vanished);
+    }
+
     /// Looks for evidence that a listed stream has lost messages.
     fn look_for_loss(&mut self, stream: &JudgedAsset<'_>, later: &AssetSnapshot) {
         let Inventory { sequences, consumers_ahead, continuity, losses, .. } = &self.refresh.before;
@@ -293,10 +310,12 @@ impl<'a> InventoryBuilder<'a> {
                 self.record_loss(lost, stream.replicas.keys());
             }
         }
-        // Many applications recreate a missing stream, which would otherwise hide its loss in the restart.
+        // Many applications recreate a missing stream, which would otherwise hide its loss in the restart. A
+        // stream that had vanished before the restart still has a sequence, but was not lost in it.
         if self.is_after_full_restart
             && sequences.was_recreated(stream)
             && continuity.ended_before(stream.created_ns)
+            && self.refresh.before.has_stream(stream.key)
         {
             self.gone.push((stream.key.clone(), stream.replicas.keys().copied().collect()));
         }

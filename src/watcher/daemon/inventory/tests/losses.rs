@@ -165,3 +165,69 @@ fn stale_copy_of_recreated_stream_is_not_data_loss() {
         assert_eq!(losses(&events), [""; 0], "{stream}");
     }
 }
+
+/// Restarts s3 without the stream R1, and lets a refresh see that R1 is not assigned to it.
+fn after_r1_vanished() -> Watcher {
+    let mut watcher = watched();
+    delete(&mut watcher.cluster, "R1");
+    watcher.cluster.restarts.push(3);
+    assert_eq!(losses(&watcher.run(10)), [""; 0]);
+    watcher
+}
+
+fn add_empty_r1(cluster: &mut FakeCluster, server: u8) {
+    cluster.assets.insert("R1".into(), vec![server]);
+    cluster.store(server, "R1", [0, 0, 0]);
+}
+
+fn remembers_r1(watcher: &mut Watcher) -> bool {
+    json!(watcher.pipeline.keeper().inventories()).to_string().contains(r#""R1""#)
+}
+
+#[test]
+fn stream_that_vanishes_and_returns_empty_is_reported() {
+    let mut after_removal = watched();
+    delete(&mut after_removal.cluster, "R1");
+    after_removal.cluster.assets.values_mut().for_each(|members| members.truncate(2));
+    after_removal.cluster.size = 2;
+    after_removal.run(10);
+    for (mut watcher, server) in [(after_r1_vanished(), 3), (after_removal, 1)] {
+        let saved = json!(watcher.pipeline.keeper().inventories());
+        watcher.pipeline.keeper().adopt(serde_json::from_value(saved).unwrap(), watcher.cluster.now);
+        watcher.run(10);
+        add_empty_r1(&mut watcher.cluster, server);
+        let reported = losses(&watcher.run(10));
+        assert!(matches!(&reported[..], [one] if one.starts_with("firing APP/R1 lost")), "{reported:#?}");
+    }
+}
+
+#[test]
+fn vanished_stream_that_is_created_again_is_not_data_loss() {
+    let create: Edit = |cluster| {
+        add_empty_r1(cluster, 3);
+        cluster.change_all("R1", "/created", cluster.ago(0));
+    };
+    let mut watcher = after_r1_vanished();
+    create(&mut watcher.cluster);
+    assert_eq!(losses(&watcher.run(10)), [""; 0]);
+    assert_eq!(losses(&restart_all(&mut after_r1_vanished(), create)), [""; 0]);
+}
+
+#[test]
+fn deleted_stream_is_forgotten_at_once() {
+    let mut watcher = watched();
+    assert!(remembers_r1(&mut watcher));
+    delete(&mut watcher.cluster, "R1");
+    watcher.run(5);
+    assert!(!remembers_r1(&mut watcher));
+}
+
+#[test]
+fn vanished_stream_is_forgotten_after_a_week() {
+    let mut watcher = after_r1_vanished();
+    for (days, is_remembered) in [(6, true), (1, false)] {
+        watcher.cluster.now = watcher.cluster.now.plus(Duration::from_secs(days * 86_400));
+        watcher.run(3);
+        assert_eq!(remembers_r1(&mut watcher), is_remembered);
+    }
+}
