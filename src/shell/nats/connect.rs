@@ -40,6 +40,7 @@ pub use event::{LinkEvent, Operation};
 
 use crate::base::rejection::{Attempt, Rejection};
 use crate::observe::epoch::REPLIES_MAX;
+use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::ConnectConfig;
 use advertised::InfoSource;
@@ -56,7 +57,7 @@ pub(crate) use tls::{authorities, public_authorities, tls_config_builder};
 
 /// How long to wait for a server before trying the next. A server that accepts the connection but stays
 /// silent for longer is frozen or far away. Other NATS clients use the same limit (nats.go,
-/// `DefaultTimeout`). If all servers time out, later attempts wait longer, up to the configured timeout.
+/// `DefaultTimeout`). After an attempt has timed out, the next waits longer, up to the configured timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The capacity of a subscription. It fits the `JSZ` and `STATSZ` replies of the largest epoch, so the client
@@ -183,8 +184,10 @@ pub(crate) async fn connect_reporting(
         dialer.remember(ServersFile::open(config, &dialer.credential_source).await);
     }
     let mut logged: Option<FailureKind> = None;
+    let (clock, mut slow_attempts) = (Clock::new(), SlowAttempts::default());
     for attempt in 2.. {
-        let failure = match round_with_inbox(&dialer, connect_timeout(config, retry, attempt)).await {
+        let (limit, began) = (connect_timeout(config, retry, slow_attempts.count), clock.now());
+        let failure = match round_with_inbox(&dialer, limit).await {
             Ok((link, earlier_failure)) => {
                 let server = server_label(&link.client);
                 match earlier_failure {
@@ -207,6 +210,7 @@ pub(crate) async fn connect_reporting(
         if retry == Retry::Once {
             return Err(failure);
         }
+        slow_attempts.record(clock.now().since(began) >= limit.address);
         on_failure(&failure);
         // Log only when the kind of failure changes, for example from an unreachable server to rejected
         // credentials.
@@ -247,16 +251,39 @@ impl ConnectTimeout {
     }
 }
 
-/// Returns the timeouts for a connection attempt. The caller counts `attempt` from 2.
-fn connect_timeout(config: &ConnectConfig, retry: Retry, attempt: usize) -> ConnectTimeout {
+/// Counts the connection attempts that used up their timeout. Only these may lengthen it, because the client keeps
+/// its timeout for every later failover.
+#[derive(Default)]
+struct SlowAttempts {
+    count: u32,
+    quick_failures: u32,
+}
+
+impl SlowAttempts {
+    /// This many quick failures in a row reset the count, as when a booting host starts to refuse connections. One
+    /// is not enough, because a load balancer can alternate between a slow server and stopped ones.
+    const RESET_AFTER: u32 = 3;
+
+    fn record(&mut self, has_timed_out: bool) {
+        if has_timed_out {
+            *self = Self { count: self.count.saturating_add(1), quick_failures: 0 };
+        } else if self.quick_failures + 1 < Self::RESET_AFTER {
+            self.quick_failures += 1;
+        } else {
+            *self = Self::default();
+        }
+    }
+}
+
+/// Returns the timeouts for a connection attempt, after `timed_out` attempts have used theirs up.
+fn connect_timeout(config: &ConnectConfig, retry: Retry, timed_out: u32) -> ConnectTimeout {
     match retry {
         Retry::Once => {
             let servers = u32::try_from(config.servers.len()).unwrap_or(u32::MAX).max(1);
             ConnectTimeout { address: config.timeout, head_start: config.timeout / servers }
         }
         Retry::Forever => {
-            let doublings = u32::try_from(attempt.saturating_sub(2)).unwrap_or(u32::MAX).min(10);
-            ConnectTimeout::in_turn((RESPONSE_TIMEOUT * 2_u32.pow(doublings)).min(config.timeout))
+            ConnectTimeout::in_turn((RESPONSE_TIMEOUT * 2_u32.pow(timed_out.min(10))).min(config.timeout))
         }
     }
 }
@@ -536,16 +563,55 @@ mod tests {
     use super::*;
     use crate::shell::nats::config::{ConnectFlags, Env};
 
-    /// A watcher's timeout grows with each attempt, whereas a one-shot command always uses the full timeout.
+    /// A watcher's timeout grows each time that it is used up, whereas a command always uses the full timeout.
     #[test]
     fn connect_timeout_grows_only_when_retrying_forever() {
         let flags = |servers: &str| ConnectFlags { server: Some(servers.into()), ..ConnectFlags::default() };
         let config = |servers| ConnectConfig::resolve(&flags(servers), &Env::default());
         let config = config("a,b").expect("a configuration");
         let millis =
-            |retry| [2, 3, 4, 99].map(|attempt| connect_timeout(&config, retry, attempt).address.as_millis());
+            |retry| [0, 1, 2, 99].map(|count| connect_timeout(&config, retry, count).address.as_millis());
         assert_eq!(millis(Retry::Forever), [2_000, 4_000, 5_000, 5_000]);
         assert_eq!(millis(Retry::Once), [5_000; 4]);
+    }
+
+    #[test]
+    fn only_repeated_quick_failures_reset_timeout() {
+        let mut slow = SlowAttempts::default();
+        let counts = [true, false, false, true, false, false, false].map(|has_timed_out| {
+            slow.record(has_timed_out);
+            slow.count
+        });
+        assert_eq!(counts, [1, 1, 1, 2, 2, 2, 0]);
+    }
+
+    /// A load balancer closes connections until its servers have started, and the first server then stalls.
+    #[tokio::test]
+    async fn closed_connections_do_not_lengthen_timeout() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = Some(listener.local_addr().unwrap().to_string().as_str().into());
+        let config =
+            ConnectConfig::resolve(&ConnectFlags { server, ..ConnectFlags::default() }, &Env::default())
+                .unwrap();
+        let (sender, mut failures) = mpsc::channel(8);
+        let report = |failure: &Failure| sender.try_send(failure.to_string()).unwrap();
+        let after_two_failures = async {
+            for _ in 0..2 {
+                loop {
+                    tokio::select! {
+                        _ = failures.recv() => break,
+                        closed = listener.accept() => drop(closed),
+                    }
+                }
+            }
+            [failures.recv().await.unwrap(), failures.recv().await.unwrap()]
+        };
+        tokio::select! {
+            _ = connect_reporting(&config, Retry::Forever, report) => panic!("there is no server"),
+            [first, second] = after_two_failures => {
+                assert!(first.ends_with("within 2s") && second.ends_with("within 4s"), "{first}; {second}");
+            }
+        }
     }
 
     #[test]

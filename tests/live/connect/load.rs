@@ -56,6 +56,15 @@ async fn reconnect_authenticates_once() {
     assert_eq!(backend.authentications(), 1);
 }
 
+#[tokio::test]
+async fn reaches_server_with_slow_handshake() {
+    let server = Server::with("server_name: slow").await;
+    let distance = Distance::start().unwrap();
+    distance.set_millis(2_000);
+    let connection = connect_to(&[&format!("127.0.0.1:{}", distance.proxy(server.port).unwrap())]).await;
+    assert_eq!(connection.client.server_info().server_name, "slow");
+}
+
 /// Both unusable servers send `INFO` long before the healthy one does.
 #[tokio::test]
 async fn fails_over_past_stalled_and_full_servers() {
