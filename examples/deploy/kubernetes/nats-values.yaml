@@ -160,6 +160,10 @@ podTemplate:
           {{- fail "metawatch: without METAWATCH_TLSCA, the addresses in metawatch.env.METAWATCH_SERVER must begin with tls://, or the password is not protected" }}
         {{- end }}
       {{- end }}
+      {{- $servers := toString $own.env.METAWATCH_SERVER }}
+      {{- if and (not $own.env.METAWATCH_TLSCA) (regexMatch "(?i)(tls|wss)://" $servers) (regexMatch "(?i)(nats|ws)://" $servers) }}
+        {{- fail "metawatch: without METAWATCH_TLSCA, metawatch.env.METAWATCH_SERVER must not have a nats:// or ws:// address beside those with TLS, or the password is not protected at any server" }}
+      {{- end }}
       {{- if not (or $own.env.METAWATCH_CREDS $own.env.METAWATCH_NKEY) }}
         {{- $_ := merge $env (dict "METAWATCH_USER" "metawatch" "METAWATCH_PASSWORD" "file:///etc/metawatch/password") }}
       {{- end }}

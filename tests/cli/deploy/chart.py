@@ -55,6 +55,8 @@ REFUSED = {
     "your own values": {},
     "the servers' CA": with_tls(),
     "must begin with tls://": with_tls(METAWATCH_SERVER="nats.example:4222"),
+    "must not have a nats://": with_tls(METAWATCH_SERVER="NATS://a.example:4222,tls://b.example:4222"),
+    "or ws:// address": with_tls(METAWATCH_SERVER="wss://a.example,ws://b.example"),
 }
 
 

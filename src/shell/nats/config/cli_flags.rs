@@ -5,7 +5,7 @@ use std::path::Path;
 
 use async_nats::ServerAddr;
 
-use super::{Auth, ConnectConfig, DEFAULT_INBOX, DEFAULT_SERVER, Env, SecretSource};
+use super::{Auth, ConnectConfig, DEFAULT_INBOX, DEFAULT_SERVER, Env, SecretSource, Tls};
 use crate::decide::advice::shell_quoted;
 use crate::publish::event::PREFIX;
 
@@ -25,6 +25,8 @@ pub(crate) enum CliContext {
         name: String,
         /// Whether the servers also come from the context.
         servers: bool,
+        /// The TLS settings from flags and variables, without which the command might not use TLS.
+        own_tls: Tls,
     },
 }
 
@@ -39,9 +41,11 @@ impl ConnectConfig {
         let servers = if self.list_requires_tls { servers.replace("nats://", "tls://") } else { servers };
         let mut flags = Vec::new();
         match &self.cli_context {
-            CliContext::Used { name, servers: true } => return flag("context", name),
-            CliContext::Used { name, servers: false } => {
-                return format!("{} {}", flag("context", name), flag("server", &servers));
+            CliContext::Used { name, servers: has_servers, own_tls } => {
+                flags.push(flag("context", name));
+                flags.extend((!has_servers).then(|| flag("server", &servers)));
+                flags.extend(tls_flags(own_tls));
+                return flags.join(" ");
             }
             CliContext::Ignored => flags.push("--no-context".to_owned()),
             CliContext::Selected | CliContext::Absent => {}
@@ -60,13 +64,7 @@ impl ConnectConfig {
             | Auth::Creds(_)
             | Auth::Nkey(_) => {}
         }
-        flags.extend(self.tls.ca.as_deref().map(|path| file("tlsca", path)));
-        if let Some((cert, key)) = &self.tls.client {
-            flags.extend([file("tlscert", cert), file("tlskey", key)]);
-        }
-        if self.tls.first {
-            flags.push("--tlsfirst".to_owned());
-        }
+        flags.extend(tls_flags(&self.tls));
         flags.join(" ")
     }
 
@@ -168,6 +166,18 @@ pub(super) fn secret_in_shell(auth: &Auth, env: &Env) -> Option<String> {
         // the variable has to be set.
         None => format!("\"${{{usual}:?set it first}}\""),
     })
+}
+
+fn tls_flags(tls: &Tls) -> Vec<String> {
+    let mut flags = Vec::new();
+    flags.extend(tls.ca.as_deref().map(|path| file("tlsca", path)));
+    if let Some((cert, key)) = &tls.client {
+        flags.extend([file("tlscert", cert), file("tlskey", key)]);
+    }
+    if tls.first {
+        flags.push("--tlsfirst".to_owned());
+    }
+    flags
 }
 
 fn flag(name: &str, value: &str) -> String {

@@ -192,12 +192,14 @@ impl ConnectConfig {
     fn of_layers(layers: Vec<Layer>, env: &Env, role: ConnectionRole) -> Result<Self, Failure> {
         let mut layers = Layers { layers, env };
         let choice = layers.choice()?;
+        // Any error is reported below, where the context's settings are read too.
+        let own_tls = layers.tls().unwrap_or_default();
         layers.layers.extend(context::load(&choice, env, role.without_context())?);
         let (ServerList { addresses: servers, requires_tls, .. }, credentials) = layers.servers()?;
         let (auth, token) = layers.auth(&credentials)?;
         let tls = layers.tls()?;
         Ok(Self {
-            cli_context: layers.cli_context(&choice, &credentials),
+            cli_context: layers.cli_context(&choice, &credentials, own_tls),
             secret_in_shell: cli_flags::secret_in_shell(&auth, env),
             servers: if tls.required() {
                 servers.into_iter().map(server::encrypted).collect()
@@ -297,7 +299,12 @@ impl Layers<'_> {
 
     /// Returns how a suggested `nats` command must treat contexts. By default the CLI uses the selected
     /// context, which may belong to a different system.
-    fn cli_context(&self, choice: &ContextChoice, embedded: &EmbeddedCredentials) -> CliContext {
+    fn cli_context(
+        &self,
+        choice: &ContextChoice,
+        embedded: &EmbeddedCredentials,
+        own_tls: Tls,
+    ) -> CliContext {
         let Some(context) = self.context() else {
             let is_ignored = *choice == ContextChoice::Nothing && context::is_selected(self.env);
             return if is_ignored { CliContext::Ignored } else { CliContext::Absent };
@@ -314,7 +321,11 @@ impl Layers<'_> {
             ContextChoice::Named { value, .. } => value.as_str(),
             ContextChoice::Selected | ContextChoice::Nothing => context,
         };
-        CliContext::Used { name: name.to_owned(), servers: !gives(&|layer| layer.has(Setting::Server)) }
+        CliContext::Used {
+            name: name.to_owned(),
+            servers: !gives(&|layer| layer.has(Setting::Server)),
+            own_tls,
+        }
     }
 
     /// Returns the servers, and any credentials in their URLs.

@@ -611,3 +611,20 @@ fn tls_address_covers_addresses_without_scheme() {
         }
     }
 }
+
+#[test]
+fn suggested_commands_keep_tls_flags_beside_context() {
+    let home = home();
+    context(home.path(), "c", r#"{"url": "a", "user": "u", "password": "p", "ca": "/context"}"#, true);
+    for (variables, wanted) in [
+        (&[][..], ""),
+        (&[("METAWATCH_TLSCA", "/ca")], " --tlsca /ca"),
+        (&[("METAWATCH_TLSCERT", "/cert"), ("METAWATCH_TLSKEY", "/key")], " --tlscert /cert --tlskey /key"),
+        (&[("METAWATCH_TLSFIRST", "true"), ("METAWATCH_SERVER", "b")], " --server nats://b:4222 --tlsfirst"),
+    ] {
+        let config = resolve(&ConnectFlags::default(), home.path(), variables).unwrap();
+        for flags in [config.login(), config.advice_flags(None, true), config.own_flags("metawatch")] {
+            assert_eq!(flags, format!("--context c{wanted}"));
+        }
+    }
+}
