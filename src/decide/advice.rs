@@ -104,6 +104,15 @@ fn rejoin(who: &str) -> String {
     )
 }
 
+/// Advises a step-down of the meta leader. The `nats` command refuses to run while two meta groups respond, so
+/// the advice also names the runbook entry that has the request.
+fn step_down(action: &str, entry: &str) -> Advice {
+    run(
+        format!("{action}. With a leaf domain, send the request in `metawatch explain {entry}` instead"),
+        "nats server cluster step-down",
+    )
+}
+
 fn list() -> Advice {
     run("list the servers", "nats server list")
 }

@@ -1,6 +1,6 @@
 //! Advice for a peer or group that works but needs attention, for example because its storage is filling up.
 
-use super::{Advice, instruct, raft, rejoin, restart, run};
+use super::{Advice, instruct, raft, rejoin, restart, run, step_down};
 use crate::base::name::printable;
 use crate::decide::check::CauseKind;
 
@@ -44,7 +44,7 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
                  many of them",
             ),
             instruct("check the leader's load and disk"),
-            run("if another peer may be faster, make the leader step down", "nats server cluster step-down"),
+            step_down("if another peer may be faster, make the leader step down", "META_008"),
         ],
         CauseKind::Behind => vec![
             instruct(format!("do not stop another server until {shown} has caught up")),

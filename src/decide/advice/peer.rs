@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use super::condition::for_condition;
-use super::{Advice, instruct, list, raft, rejoin, run, shell_quoted, single_quoted};
+use super::{Advice, instruct, list, raft, rejoin, run, shell_quoted, single_quoted, step_down};
 use crate::base::name::printable;
 use crate::decide::check::CauseKind;
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
@@ -292,9 +292,9 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
                  Before nats-server 2.10.28 and 2.11.2, it rejoins only after all other servers have \
                  restarted"
             )),
-            run(
+            step_down(
                 "otherwise make the leader step down, because a new leader lists every peer that votes",
-                "nats server cluster step-down",
+                "META_001 unlisted",
             ),
             raft(),
         ],

@@ -59,8 +59,9 @@ Examples:
 Where alerts go:
   By default, alerts are published in the system account. Any --alert-... flag
   opens a second connection with its own credentials, and alerts are published
-  in that user's account. While that connection is down, monitoring continues
-  and alerts are queued. For its permissions, see metawatch example user.conf
+  only in that user's account, so the forwarders must connect there too. While
+  that connection is down, monitoring continues and alerts are queued. For its
+  permissions, see metawatch example user.conf
   --publish-mode core       an alert is delivered when a server has accepted it
   --publish-mode jetstream  ... when a stream has acknowledged it
   To create that stream:

@@ -144,7 +144,7 @@ impl Watchers {
                 Outcome::Warning,
                 format!("{incompatible}: version is not compatible with this one"),
             )
-            .next("upgrade all watchers of the system together. Until then, alerts are duplicated");
+            .next("upgrade the remaining watchers. Until then, alerts are duplicated");
         }
         if active.len() > 1 {
             let text = format!("{} are active at the same time and cannot reach each other", names(active));
@@ -157,7 +157,7 @@ impl Watchers {
                 Outcome::Warning,
                 format!("{count} running, version {others} (this command is version {own_version})"),
             )
-            .next("upgrade all watchers of the system together");
+            .next("upgrade the remaining watchers");
         }
         match (
             active
