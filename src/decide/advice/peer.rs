@@ -273,19 +273,7 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
             instruct("check that metawatch's account and permissions give it access to that cluster"),
             list(),
         ],
-        CauseKind::MonitoringStuck => vec![
-            instruct(format!(
-                "check on its host whether {shown} is waiting for its disk. If so, repair the storage, because \
-                 a restart will not help"
-            )),
-            instruct(format!(
-                "if the disk works, check the load of {shown}, and look for a flood of monitoring requests"
-            )),
-            instruct(
-                "`ok-to-stop` cannot tell whether a restart is safe, so first read `metawatch explain META_001 \
-                 monitoring_stuck`",
-            ),
-        ],
+        CauseKind::MonitoringStuck => for_stuck(&shown),
         CauseKind::Unlisted => vec![
             instruct(format!(
                 "if {shown} was removed from the group within the last 5 minutes, wait for it to rejoin. \
@@ -300,6 +288,22 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
         ],
         _ => [Some(list()), input.check_health(), Some(raft())].into_iter().flatten().collect(),
     }
+}
+
+fn for_stuck(shown: &str) -> Vec<Advice> {
+    vec![
+        instruct(format!(
+            "check on its host whether {shown} is waiting for its disk. If so, repair the storage, because \
+             a restart will not help"
+        )),
+        instruct(format!(
+            "if the disk works, check the load of {shown}, and look for a flood of monitoring requests"
+        )),
+        instruct(
+            "`ok-to-stop` cannot tell whether a restart is safe, so first read `metawatch explain META_001 \
+             monitoring_stuck`",
+        ),
+    ]
 }
 
 /// Returns the advice for a problem that a server reported in `HEALTHZ` or `RAFTZ`, if there is one.

@@ -104,12 +104,7 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
             [by_cause(), vec![retire(&context.group.key)]].concat()
         }
         ProbableCause::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),
-        ProbableCause::Busy => vec![
-            instruct(format!(
-                "check the disk and the load of {name}, and its log for slow consumers on routes"
-            )),
-            instruct(format!("if it is idle, check the network between {name} and metawatch's server")),
-        ],
+        ProbableCause::Busy => for_busy(&name),
         ProbableCause::ListDisputed => {
             vec![instruct("find out who else is replying under the leader's name"), list()]
         }
@@ -127,6 +122,13 @@ fn retire(group: &Name) -> Advice {
         "if that site is gone for good, restart the watchers one at a time with METAWATCH_RETIRED={}",
         super::shell_quoted(group.as_str())
     ))
+}
+
+fn for_busy(name: &str) -> Vec<Advice> {
+    vec![
+        instruct(format!("check the disk and the load of {name}, and its log for slow consumers on routes")),
+        instruct(format!("if it is idle, check the network between {name} and metawatch's server")),
+    ]
 }
 
 fn for_write_error(name: &str) -> Vec<Advice> {

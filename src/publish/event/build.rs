@@ -70,11 +70,8 @@ pub(crate) fn build(
     let advise = |check_result: &CheckResult| {
         let losses = assets.get(&group.key).zip(check_result.peer).map(|(report, peer)| report.losses(peer));
         let (view, findings, diagnosis) = (context.view, context.findings, &alert.diagnosis[..]);
-        let losses = losses.as_deref();
-        advice::for_check_result(
-            check_result,
-            AdviceContext { view, group, findings, impact, diagnosis, losses },
-        )
+        let context = AdviceContext { view, group, findings, impact, diagnosis, losses: losses.as_deref() };
+        advice::for_check_result(check_result, context)
     };
     let mut details = Details::of_assets(transition, peer, assets);
     details.local_impact = details.impact.clone().filter(|_| is_impact_local(group, result));

@@ -109,6 +109,8 @@ impl Message {
         let assets_in = |field| affected(&event, field).map(|assets| sentence(&assets));
         let [down, degraded] = assets_in(if is_local { "local_impact" } else { "impact" });
         let [may_be_down, _] = assets_in("possible_impact");
+        let down_label = if is_local { "down from here: " } else { "down: " };
+        let impact = [(down_label, &down), ("may be down: ", &may_be_down), ("degraded: ", &degraded)];
         let advice: Vec<Advice> = list("/advice")
             .filter(|_| state != "resolved")
             .filter_map(|advice| Advice::deserialize(advice).ok())
@@ -127,14 +129,7 @@ impl Message {
             since: first(&["/since"], ""),
             cause: first(&["/cause/kind"], ""),
             because: list("/cause/because").filter_map(Value::as_str).map(sentence).collect(),
-            impact: sentence(
-                &labelled(&[
-                    (if is_local { "down from here: " } else { "down: " }, &down),
-                    ("may be down: ", &may_be_down),
-                    ("degraded: ", &degraded),
-                ])
-                .join("; "),
-            ),
+            impact: sentence(&labelled(&impact).join("; ")),
             description: description.unwrap_or_default(),
             explain: String::new(),
             advice: advice.iter().map(|advice| sentence(&advice_text(advice))).collect(),
