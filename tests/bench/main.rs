@@ -254,7 +254,7 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
             network::run(&network::Plan { sizes, rounds, seed, fault, version, record }).await
         }
         "topologies" => network::topologies::run(&table).await,
-        "host-faults" => tokio::task::LocalSet::new().run_until(host_faults::run(&table)).await,
+        "host-faults" => host_faults::run(&table).await,
         "inventory" => match &arguments.against {
             Some(other) => inventory::compare(&versions, percent, other).await,
             None => inventory::run(&versions, percent).await,

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use async_nats::ConnectOptions;
 use serde_json::{Value, json};
+use tokio::runtime::Builder;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::application::{Application, Asset};
@@ -56,32 +56,36 @@ async fn move_leader(app: &Application, kind: &str, name: &str, server: &str) ->
 /// The running application. It stops on drop.
 pub(super) struct Workload {
     down: watch::Receiver<BTreeSet<String>>,
-    _task: JoinSet<()>,
 }
 
 impl Workload {
     /// Connects to one server, and waits until all streams and consumers work.
     pub(super) async fn start(url: &str, assets: &[Asset]) -> io::Result<Self> {
-        let options = ConnectOptions::with_user_and_password("app".into(), "app".into());
-        let (app, assets) =
-            (Application(options.connect(url).await.map_err(io::Error::other)?), assets.to_vec());
         let (sender, mut down) = watch::channel(assets.iter().map(|(name, _)| name.clone()).collect());
-        let mut task = JoinSet::new();
-        task.spawn_local(async move {
-            loop {
-                for (stream, _) in assets.iter().filter(|(name, _)| !name.contains('/')) {
-                    app.0.publish(stream.clone(), vec![b'x'; 4_000].into()).await.ok();
-                }
-                sender.send_replace(app.unavailable(&assets).await);
-                sleep(Duration::from_secs(1)).await;
-            }
-        });
+        let (url, assets) = (url.to_owned(), assets.to_vec());
+        // The application needs its own thread, because mounting another row's disks can block this one for
+        // longer than a request may take.
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        std::thread::Builder::new().spawn(move || runtime.block_on(run(&url, &assets, &sender)))?;
         timeout(LONG, down.wait_for(BTreeSet::is_empty)).await?.map_err(io::Error::other)?;
-        Ok(Self { down, _task: task })
+        Ok(Self { down })
     }
 
     /// Returns the streams and consumers that failed in the latest attempt.
     pub(super) fn down(&self) -> Vec<String> {
         self.down.borrow().iter().cloned().collect()
     }
+}
+
+async fn run(url: &str, assets: &[Asset], down: &watch::Sender<BTreeSet<String>>) -> io::Result<()> {
+    let options = ConnectOptions::with_user_and_password("app".into(), "app".into());
+    let app = Application(options.connect(url).await.map_err(io::Error::other)?);
+    while !down.is_closed() {
+        for (stream, _) in assets.iter().filter(|(name, _)| !name.contains('/')) {
+            app.0.publish(stream.clone(), vec![b'x'; 4_000].into()).await.ok();
+        }
+        down.send_replace(app.unavailable(assets).await);
+        sleep(Duration::from_secs(1)).await;
+    }
+    Ok(())
 }
