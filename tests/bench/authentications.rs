@@ -70,7 +70,8 @@ async fn trial(
         Fault::Partition => cluster.routes(server, Mode::Hold),
     }
     sleep(Duration::from_secs(60)).await;
-    let (count, pages) = (pods.most_authentications(), pager.pages());
+    let (count, mut pages) = (pods.most_authentications(), pager.pages());
+    pages.retain(|page| page.labels["severity"] == "critical");
     let waiting = left_waiting(&pods).await;
 
     let (true_pages, others): (Vec<&Page>, Vec<&Page>) = pages.iter().partition(|page| match fault {
@@ -78,9 +79,13 @@ async fn trial(
         Fault::Crash | Fault::DeadHost | Fault::Partition => page.labels["peer"] == *server,
     });
     others.iter().for_each(|page| progress(&format!("  {name}, {:.1?}: {}", page.at - since, page.summary)));
+    // Forwarders on the partitioned server can miss the heartbeats while they fail over.
+    let is_known = |page: &&Page| fault == Fault::Partition && page.labels["alertname"] == "MetawatchQuiet";
+    let has_false_page = !others.iter().all(is_known);
     let others = others.iter().map(|page| &page.group).collect::<BTreeSet<_>>().len();
     let page = true_pages.first().map_or("none".to_owned(), |page| format!("{:.1?}", page.at - since));
-    let has_passed = count <= AUTHENTICATIONS_MAX && waiting == 0 && !true_pages.is_empty();
+    let has_passed =
+        count <= AUTHENTICATIONS_MAX && waiting == 0 && !true_pages.is_empty() && !has_false_page;
     let result = if has_passed { "ok" } else { "FAILED" };
     print_line(&format!(
         "| {name} | {server} | {cost:?} | {count} | {waiting} | {page} | {others} | {result} |"
