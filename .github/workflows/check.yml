@@ -17,10 +17,13 @@ jobs:
   check:
     runs-on: ubuntu-latest
     timeout-minutes: 90
-    # .ci/run installs Debian's packages as root. The tests leave children behind, which --init reaps.
+    # .ci/run installs Debian's packages as root. The tests leave children behind, which --init reaps. They also
+    # create namespaces and mount disk images, whose loop devices appear only in the host's /dev.
     container:
       image: rust:1.95.0-bookworm
-      options: --init
+      options: --init --privileged
+      volumes:
+        - /dev:/dev
     steps:
       - uses: actions/checkout@v5
         with:
@@ -32,13 +35,22 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 24
-      - name: Install Python with pip, and systemd-analyze
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /usr/local/cargo/registry
+            ~/.cache/metawatch
+            ~/go/bin
+          key: check-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/run', '.ci/lint', '.github/workflows/check.yml') }}
+      - name: Install Python with pip, mkfs.ext4 and systemd-analyze
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update -q
-          apt-get install -yq --no-install-recommends python3-venv systemd
+          apt-get install -yq --no-install-recommends e2fsprogs python3-venv systemd
           python3 -m venv /opt/python
           echo /opt/python/bin >>"$GITHUB_PATH"
+      - name: Fail if a test is skipped for lack of privileges
+        run: sed -i '/rights to mount/d; /cannot make network namespaces/d' .ci/skips
       - run: bash .ci/run
 
   advisories:
