@@ -52,11 +52,13 @@ impl Disk {
     }
 
     /// Makes the file system read-only, as ext4 does after a disk error.
+    #[allow(dead_code, reason = "only benchmarks use it")]
     pub fn abort(&self) -> io::Result<()> {
         succeeds(Command::new("mount").args(["-o", "remount,abort"]).arg(&self.at))
     }
 
     /// Unmounts and mounts the file system, which makes it writable again.
+    #[allow(dead_code, reason = "only benchmarks use it")]
     pub fn mount_again(&self) -> io::Result<()> {
         succeeds(Command::new("umount").arg(&self.at))?;
         succeeds(Command::new("mount").args(["-o", "loop"]).arg(self.at.with_extension("img")).arg(&self.at))
