@@ -60,7 +60,8 @@ async fn reconnect_authenticates_once() {
 async fn reaches_server_with_slow_handshake() {
     let server = Server::with("server_name: slow").await;
     let distance = Distance::start().unwrap();
-    distance.set_millis(2_000);
+    // The handshake takes three round trips, which is longer than the first attempt's timeout of 2 s.
+    distance.set_millis(1_000);
     let connection = connect_to(&[&format!("127.0.0.1:{}", distance.proxy(server.port).unwrap())]).await;
     assert_eq!(connection.client.server_info().server_name, "slow");
 }
