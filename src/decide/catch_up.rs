@@ -91,8 +91,8 @@ impl CatchUp {
         let found =
             Self { lacking, lost_messages, lost_streams: lost_messages.then_some(streams), ..unknown };
         let Some(backlog) = &host.backlog else {
-            return (lacking.is_some() || lost_messages || inventory.in_doubt.contains(&peer.id))
-                .then_some(found);
+            let is_in_doubt = host.may_be_behind || inventory.in_doubt.contains(&peer.id);
+            return (lacking.is_some() || lost_messages || is_in_doubt).then_some(found);
         };
         // Measure the stall only up to the peer's last stream listing, because it may have made progress
         // since.

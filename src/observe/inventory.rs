@@ -132,6 +132,10 @@ pub(crate) struct ReplicaHost {
     /// Whether the peer's assets may have changed since it last listed them.
     pub(crate) outdated: bool,
     pub(crate) backlog: Option<Arc<CatchUpBacklog>>,
+    /// Whether the peer had returned or was behind, and too few other servers have listed their replicas since
+    /// to show that it has caught up.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) may_be_behind: bool,
     /// Whether one of the peer's assets was broken when it last listed them. That cannot be rechecked while
     /// the peer is offline.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -140,6 +140,14 @@ impl InventoryRefresh {
         self.before.hosts.get(&peer).is_some_and(|host| host.run.as_ref() == Some(run))
     }
 
+    /// Whether a server has returned since the last inventory, or had not caught up by then.
+    fn was_catching_up(&self, peer: PeerId, run: &Name) -> bool {
+        let is_incomplete = || self.before.placements.iter().any(|it| it.condition.is_incomplete(peer));
+        self.before.hosts.get(&peer).is_some_and(|host| {
+            !self.has_stayed(peer, run) || host.backlog.is_some() || host.may_be_behind || is_incomplete()
+        })
+    }
+
     /// Whether the snapshot has these assets unless they were deleted, because a server that held them has kept
     /// running.
     fn would_list(&self, Placement { members, condition, .. }: &Placement, snapshot: &AssetSnapshot) -> bool {
@@ -175,6 +183,8 @@ struct InventoryBuilder<'a> {
     placements: BTreeMap<(BTreeSet<PeerId>, AssetCondition, Option<i64>), Placement>,
     accounts: AccountNames,
     backlogs: BTreeMap<PeerId, CatchUpBacklog>,
+    /// The servers of each stream that was listed by less than a quorum, so that its last sequence is unknown.
+    uncompared: BTreeSet<PeerId>,
     sequences: StreamSequences,
     ahead: ConsumersAhead,
     /// Whether all servers have restarted since the streams were last accounted for.
@@ -212,6 +222,7 @@ impl<'a> InventoryBuilder<'a> {
             placements: BTreeMap::new(),
             accounts: snapshot.accounts.clone(),
             backlogs: BTreeMap::new(),
+            uncompared: BTreeSet::new(),
             sequences: StreamSequences::default(),
             ahead: ConsumersAhead::default(),
             is_after_full_restart: refresh.before.continuity.is_broken(snapshot),
@@ -334,6 +345,11 @@ impl<'a> InventoryBuilder<'a> {
             return;
         }
         CatchUpBacklog::add(&mut self.backlogs, asset, self.now_ns);
+        let has_listed =
+            |peer: &&PeerId| [self.snapshot, later].iter().all(|it| it.servers.contains_key(peer));
+        if asset.replicas.keys().filter(has_listed).count() < replication::quorum(asset.replicas.len()) {
+            self.uncompared.extend(asset.replicas.keys());
+        }
         self.look_for_loss(asset, later);
         let age = (asset.sequence == 0).then(|| between(asset.created_ns, asset.listed_ns));
         self.youngest_empty = self.youngest_empty.into_iter().chain(age).min();
@@ -390,6 +406,8 @@ impl<'a> InventoryBuilder<'a> {
             let earlier = hosts.remove(peer).filter(|host| host.run == run).and_then(|old| old.backlog);
             let backlog =
                 self.backlogs.remove(peer).map(|backlog| Arc::new(backlog.after(earlier.as_deref())));
+            let may_be_behind =
+                self.uncompared.contains(peer) && self.refresh.was_catching_up(*peer, &reporter.run);
             let totals = reporter.totals;
             let had_broken =
                 self.placements.keys().any(|(members, it, _)| it.is_broken() && members.contains(peer));
@@ -405,6 +423,7 @@ impl<'a> InventoryBuilder<'a> {
                     totals,
                     outdated: false,
                     backlog,
+                    may_be_behind,
                     had_broken,
                     could_not_write,
                 },

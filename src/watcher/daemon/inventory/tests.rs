@@ -7,6 +7,7 @@ mod stop_gate;
 mod stuck;
 mod writes;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -26,8 +27,8 @@ struct Watcher {
     cluster: FakeCluster,
     pipeline: Pipeline,
     refreshes: usize,
-    /// A server that responds to polls, but not to inventory requests.
-    ignores_refresh: Option<u8>,
+    /// The servers that respond to polls, but not to inventory requests.
+    ignores_refresh: BTreeSet<u8>,
     /// The errors that health checks report, as `(server, "STREAM" or "STREAM/consumer", reason)`.
     errors: Vec<(u8, &'static str, &'static str)>,
     /// How many health checks have been requested.
@@ -97,8 +98,7 @@ impl Watcher {
                 self.health_checks += round.targets.len();
             }
             if let Some(refresh) = self.pipeline.keeper().due(&step.view, now) {
-                let cluster =
-                    FakeCluster { mute: self.ignores_refresh.into_iter().collect(), ..self.cluster.clone() };
+                let cluster = FakeCluster { mute: self.ignores_refresh.clone(), ..self.cluster.clone() };
                 let mut snapshot = cluster.snapshot(refresh.begin(now), &refresh.targets);
                 refresh.targets.iter().for_each(|it| snapshot.faults.add_check(it.peer, self.health(it)));
                 let vanished = refresh.vanished(&snapshot);
@@ -272,7 +272,7 @@ fn replica_that_stops_catching_up_raises_warning() {
 #[test]
 fn peer_not_listing_streams_is_not_shown_caught_up() {
     let (mut watcher, _) = Watcher::after_a_crash();
-    (watcher.cluster.dead, watcher.ignores_refresh, watcher.refreshes) = ([].into(), Some(3), 0);
+    (watcher.cluster.dead, watcher.ignores_refresh, watcher.refreshes) = ([].into(), [3].into(), 0);
     let events = watcher.run(100);
     assert_description_has(
         events.iter().rfind(|it| it["check"] == "META_001").unwrap(),

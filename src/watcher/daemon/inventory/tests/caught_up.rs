@@ -161,3 +161,35 @@ fn catch_up_event_waits_for_quorum() {
     watcher.cluster.mute.clear();
     assert_eq!(catch_up_events(watcher.run(30)), 1);
 }
+
+/// Returns the catch-up state of each event that has one.
+fn catch_up_states(events: &[Value]) -> Vec<&str> {
+    events.iter().filter_map(|event| event["catch_up"]["state"].as_str()).collect()
+}
+
+/// A catch-up can congest the routes so much that the other replicas' servers don't list their streams in time.
+#[test]
+fn catch_up_while_other_replicas_are_unlisted() {
+    let (mut watcher, _) = back_but_behind();
+    // s3 reaches the last sequence that the watcher has seen, but the stream has grown since.
+    watcher.cluster.changes.clear();
+    watcher.cluster.change(1, "R3", "/state/last_seq", 90_000);
+    for silent in [[1, 4], [1, 3], [1, 4]] {
+        watcher.ignores_refresh = silent.into();
+        assert_eq!(catch_up_states(&watcher.run(12)), [] as [&str; 0]);
+        assert_eq!(watcher.report().catch_up.keys().collect::<Vec<_>>(), [&PeerId::of_server("s3")]);
+    }
+    watcher.cluster.changes.clear();
+    watcher.ignores_refresh = [4].into();
+    assert_eq!(catch_up_states(&watcher.run(40)), ["caught_up"], "a quorum is enough");
+}
+
+#[test]
+fn return_while_other_replicas_are_unlisted() {
+    let (mut watcher, _) = Watcher::after_a_crash();
+    watcher.cluster.dead.clear();
+    watcher.ignores_refresh = [1, 4].into();
+    assert_eq!(catch_up_states(&watcher.run(10)), ["unknown"]);
+    watcher.ignores_refresh.clear();
+    assert_eq!(catch_up_states(&watcher.run(20)), ["caught_up"]);
+}

@@ -43,7 +43,7 @@ fn impact_names_silent_peer_from_first_missed_poll() {
 fn impact_names_peer_that_responds_only_to_polls() {
     let mut watcher = with_silent(&[]);
     assert_eq!(json!(watcher.impact())["unresponsive"], json!([]));
-    watcher.ignores_refresh = Some(2);
+    watcher.ignores_refresh = [2].into();
     watcher.cluster.assets.insert("NEW".into(), vec![1]);
     watcher.run(5);
     assert_eq!(json!(watcher.impact())["unresponsive"], json!(["s2"]));

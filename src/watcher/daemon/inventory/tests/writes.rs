@@ -167,7 +167,7 @@ fn persistent_inventory_failure_warns() {
             "cannot open a new connection: certificate expired.",
         ),
         (
-            |it| (it.ignores_refresh, it.cluster.restarts) = (Some(3), vec![3]),
+            |it| (it.ignores_refresh, it.cluster.restarts) = ([3].into(), vec![3]),
             "cannot list the streams: s3 did not list its streams: no reply.",
         ),
     ];
@@ -175,7 +175,7 @@ fn persistent_inventory_failure_warns() {
         let mut watcher = healthy_watcher();
         fail(&mut watcher);
         assert_eq!(headlines(&watcher.run(60)), [format!("META_111 firing warning c: metawatch {wanted}")]);
-        (watcher.connect_error, watcher.ignores_refresh) = (None, None);
+        (watcher.connect_error, watcher.ignores_refresh) = (None, [].into());
         let ended = headlines(&watcher.run(60));
         assert!(matches!(&ended[..], [one] if one.starts_with("META_111 resolved")), "{ended:?}");
     }
