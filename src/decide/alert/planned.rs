@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::{Alert, AlertTable, Identity, Reason, State, Transition};
 use crate::base::code;
+use crate::base::rules::SILENCE_MIN;
 use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::check::{
     self, CauseKind, CheckResult, CheckResults, Finding, Grounds, PlannedStop, ProbableCause, Severity,
@@ -175,7 +176,39 @@ struct AnnouncedStop<'a> {
 impl AnnouncedStop<'_> {
     fn is_back(&self) -> bool {
         let lives = self.peer.has_other_sign_of_life() && !self.peer.symptoms.flagged;
-        (self.peer.answer == Answer::Member || lives) && !self.is_lame_duck
+        (self.peer.answer == Answer::Member || lives || self.is_only_late()) && !self.is_lame_duck
+    }
+
+    /// Whether the restarted server has missed this poll, but nothing shows that it is down again. A poll
+    /// doesn't wait for a server that has only just returned, and a leader in another cluster keeps it flagged
+    /// until its gateway connects.
+    fn is_only_late(&self) -> bool {
+        let symptoms = &self.peer.symptoms;
+        let is_silent = symptoms.silence.is_some_and(|silence| silence.duration() >= SILENCE_MIN);
+        let is_down = (is_silent || self.has_no_routes()) && !symptoms.answers_statsz;
+        // Require a fault, so that the grace period still expires while we cannot poll at all.
+        self.is_fault && self.peer.answer == Answer::None && self.has_restarted() && !is_down
+    }
+
+    fn has_no_routes(&self) -> bool {
+        let routes = &self.peer.symptoms.routes;
+        !routes.is_empty() && routes.values().all(|route| *route == Route::Lost)
+    }
+
+    /// Whether a new process of the server has responded since the announced stop.
+    fn has_restarted(&self) -> bool {
+        // Detect a restart by a new server ID, because response times inherited from another watcher are only
+        // approximate. While the peer is flagged offline, we must have seen the ID change, because the first
+        // ID that we see may still be the old process in lame duck mode.
+        let new_run = if self.peer.symptoms.flagged {
+            self.history.restarted_at(self.group, self.peer.id)
+        } else {
+            self.history.run_first_heard(&self.group.domain, self.peer.id)
+        };
+        self.planned.is_some()
+            && new_run.is_some_and(|at| at > self.since)
+            && self.peer.symptoms.announced.is_none()
+            && self.peer.last_heard.is_some_and(|heard| heard.since(self.since) > LAST_RESPONSE_MAX)
     }
 
     fn is_repeated(&self) -> bool {
@@ -185,25 +218,11 @@ impl AnnouncedStop<'_> {
     /// Whether the server restarted after its announced stop, and then went down again without an
     /// announcement.
     fn has_crashed(&self) -> bool {
-        let routes = &self.peer.symptoms.routes;
-        let has_no_routes = !routes.is_empty() && routes.values().all(|route| *route == Route::Lost);
         // The leader clears the `offline` flag when the server opens a route. The flag must be clear in two
         // epochs, because the peer list and the routes are not read at the same moment.
         let is_unflagged = self.peer.row.as_ref().is_some_and(|row| !row.offline)
             && self.planned.is_none_or(|alert| alert.grounds != Some(Grounds::Reported));
-        // Detect a restart by a new server ID, because response times inherited from another watcher are only
-        // approximate. While the peer is flagged offline, we must have seen the ID change, because the first
-        // ID that we see may still be the old process in lame duck mode.
-        let new_run = if self.peer.symptoms.flagged {
-            self.history.restarted_at(self.group, self.peer.id)
-        } else {
-            self.history.run_first_heard(&self.group.domain, self.peer.id)
-        };
-        let has_responded = self.planned.is_some()
-            && new_run.is_some_and(|at| at > self.since)
-            && self.peer.symptoms.announced.is_none()
-            && self.peer.last_heard.is_some_and(|heard| heard.since(self.since) > LAST_RESPONSE_MAX);
         let is_gone = self.is_fault && self.peer.answer == Answer::None && !self.is_back();
-        is_gone && (has_responded || (is_unflagged && has_no_routes))
+        is_gone && (self.has_restarted() || (is_unflagged && self.has_no_routes()))
     }
 }
