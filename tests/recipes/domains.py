@@ -1,6 +1,7 @@
 """The manual's recipes for systems with JetStream domains."""
 
 import asyncio
+import base64
 import contextlib
 import json
 import signal
@@ -59,7 +60,9 @@ async def leaf_domain(hub: Servers) -> AsyncIterator[Servers]:
         await edge.run("nats request local kept", "app")
         await expect_peers(edge, *ALL)
         yield edge
-        if json.loads(await edge.run("nats stream info LOCAL --json", "app"))["state"]["messages"] != 1:
+        # When the hub's s3 stops, this s3 flags itself as offline. As the meta leader, it then refuses STREAM.INFO.
+        reply = await edge.run("""nats request --raw '$JS.API.STREAM.MSG.GET.LOCAL' '{"seq":1}'""", "app")
+        if base64.b64encode(b"kept").decode() not in reply:
             raise Failed("the leaf domain's s3 has lost its message")
     finally:
         await edge.close()
