@@ -223,9 +223,16 @@ impl<'a> Pair<'a> {
         // of the earlier snapshot.
         let target = self.listed[0].0.last.max(self.listed[0].1.last);
         let has_caught_up = |(own, _): &(ReplicaCounts, ReplicaCounts)| own.last >= target;
-        let twice = |equal: fn(&(ReplicaCounts, ReplicaCounts)) -> bool| {
+        let twice = |equal: &dyn Fn(&(ReplicaCounts, ReplicaCounts)) -> bool| {
             self.is_listed_twice && all().filter(has_caught_up).take(2).filter(equal).count() == 2
         };
+        // A replica that is ahead has new messages that can make up for missing ones.
+        let has_as_many = twice(&|(own, other)| own.messages == other.messages && own.last <= other.last);
+        // Missing messages count as removed, so they can make up for the removals that a replica has yet to
+        // apply while it is behind.
+        let only_grows = self.listed[0].1.removed() == self.listed[1].1.removed();
+        let has_removed_as_many =
+            twice(&|(own, other)| own.removed() == other.removed() && (own.last >= other.last || only_grows));
         let holds_the_rest = |(own, _): &(ReplicaCounts, ReplicaCounts)| {
             !own.has_interior_deletes() && (self.front_is_expiring() || other_front >= own.front())
         };
@@ -242,8 +249,20 @@ impl<'a> Pair<'a> {
         agree
             || other_front > target
             || self.listed.iter().any(|counts| has_caught_up(counts) && holds_the_rest(counts))
-            || twice(|(own, other)| own.messages == other.messages)
-            || twice(|(own, other)| own.removed() == other.removed())
+            || has_as_many
+            || has_removed_as_many
+    }
+
+    /// Whether `peer` has fewer messages although new messages only replace old ones. The counts then don't
+    /// depend on when a server replies, so equal numbers of removed messages are a coincidence.
+    fn is_steadily_short(&self) -> bool {
+        let [then, now] = self.listed.map(|(own, other)| (own.messages, other.messages));
+        // Acks and expiry can keep the counts steady too, but they don't coincide with new messages, so a
+        // complete replica has fewer while it is behind.
+        let (own, other) = self.listed[1];
+        let removes_separately = self.before.settings.retention != Retention::Limits
+            || (self.about_to_be_removed() > 0 && own.front() == other.front());
+        self.is_listed_twice && then == now && now.0 < now.1 && !removes_separately
     }
 
     /// Tallies the samples for and against a gap. Also returns whether the tally is conclusive.
@@ -289,9 +308,9 @@ impl<'a> Pair<'a> {
             // One replica may receive a new message before the other. That raises its message count or, if
             // the message replaces an old one, its removed count. So the replicas count as equal if either
             // number matches.
-            let differences =
-                [own.messages.abs_diff(other.messages), own.removed().abs_diff(other.removed())];
-            votes.equal += usize::from(differences.iter().any(|difference| *difference <= passing));
+            let has_as_many = own.messages.abs_diff(other.messages) <= passing;
+            let has_removed_as_many = own.removed().abs_diff(other.removed()) <= passing;
+            votes.equal += usize::from(has_as_many || (has_removed_as_many && !self.is_steadily_short()));
         }
     }
 

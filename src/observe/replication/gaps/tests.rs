@@ -1,6 +1,7 @@
 mod catch_up;
 mod limits;
 mod recorded;
+mod skew;
 
 use serde_json::json;
 
