@@ -22,7 +22,7 @@ use super::reply_index::ReplyIndex;
 use super::settled::is_settled;
 use super::{Answer, Authority, Contact, GroupView, Inconsistencies, PeerView, Remarks, Streak};
 use crate::base::name::{Name, PeerId};
-use crate::base::rules::{Rules, SLOW_LEADER_WAIT};
+use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, ServerKey};
 use crate::observe::wire::{Meta, Reply, Row};
@@ -432,8 +432,7 @@ impl MergeContext<'_> {
     /// peer counts if it responded in any way, even with JetStream disabled. Once the leader's list is overdue,
     /// a silent peer also counts if a responding server still receives its messages.
     fn reaches_quorum(&self, group: &GroupHistory, ids: &[PeerId]) -> bool {
-        // The leader's own silence can't measure the wait, because each late reply shortens it.
-        let is_list_overdue = group.leaderless.is_some_and(|streak| streak.duration() >= SLOW_LEADER_WAIT);
+        let is_list_overdue = group.is_list_overdue();
         let is_on_our_side =
             |id| self.answer_of(group, id) != Answer::None || (is_list_overdue && self.is_sending(group, id));
         let on_our_side = ids.iter().filter(|id| group.members.contains(*id) && is_on_our_side(**id));

@@ -26,7 +26,7 @@ use super::unheard::UnheardPeers;
 use super::{ClusterView, Streak, UnagreedRemoval};
 use crate::base::name::{Name, PeerId};
 use crate::base::rare::Rare;
-use crate::base::rules::Rules;
+use crate::base::rules::{Rules, SLOW_LEADER_WAIT};
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Ended, EpochData, Respondent, ServerKey};
 use crate::observe::wire::Server;
@@ -184,6 +184,12 @@ pub(super) fn base_key(domain: &Name) -> Name {
 }
 
 impl GroupHistory {
+    /// Whether we have waited long enough for a slow leader's peer list. The leader's own silence can't measure
+    /// the wait, because each late reply shortens it.
+    pub(super) fn is_list_overdue(&self) -> bool {
+        self.leaderless.is_some_and(|streak| streak.duration() >= SLOW_LEADER_WAIT)
+    }
+
     /// Resets all timers after a gap in monitoring, because we don't know whether a condition persisted
     /// during the gap.
     pub(super) fn restart_clocks(&mut self) {

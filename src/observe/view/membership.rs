@@ -55,6 +55,23 @@ impl MembershipEvidence<'_> {
         } else if self.authority.is_none() {
             self.learn_remaining_peers(group);
         }
+        if self.authority.is_none() && group.is_list_overdue() {
+            self.learn_silent_leader(group);
+        }
+    }
+
+    /// Adds the silent leader that the responding peers name. Up to 2.14, no other reply lists it, so a watcher
+    /// that has never heard from the leader would neither page for it nor count it towards the quorum.
+    fn learn_silent_leader(&self, group: &mut GroupHistory) {
+        let mut named =
+            self.members.values().filter_map(|(_, meta)| meta.leader_id.zip(meta.leader.as_ref()));
+        let Some((id, name)) = named.next() else { return };
+        let is_undisputed = named.all(|(other, _)| other == id) && PeerId::of_server(name.as_str()) == id;
+        let has_room = group.size.is_some_and(|size| (group.members.len() as u64) < size);
+        if is_undisputed && has_room && !self.members.contains_key(&id) {
+            group.members.insert(id);
+            group.peers.entry(id).or_default().name.get_or_insert_with(|| name.clone());
+        }
     }
 
     /// Adds the remaining peers to a group that was restored from alerts, which name only the affected peers.
