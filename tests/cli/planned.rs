@@ -79,6 +79,15 @@ fn planned_stop_pages_only_on_further_fault() {
 }
 
 #[test]
+fn removing_stopped_server_does_not_page() {
+    assert_eq!(page("s1 s2 s3", &format!("{STOP}+1s×40 s3 is removed")), None);
+    // Without s2, the removal cannot commit.
+    assert!(
+        page("s1 s2 s3", &format!("{STOP}+1s×10 s2 crashed; s1 stops hearing s2; s3 is removed")).is_some()
+    );
+}
+
+#[test]
 fn lame_duck_server_keeps_grace_period() {
     let enters = "+1s s3 version 2.14.10; s3 announces LAMEDUCK; s1 says s3 offline\n+1s×5\n";
     for (then, words) in [

@@ -118,7 +118,9 @@ impl AlertTable {
                 && !self.stop(other, stop.group, stop.history).is_some_and(|other| other.is_back())
         };
         let second = faults.clone().find(is_second).and_then(|other| other.peer);
-        let needs_all = stop.group.size.zip(stop.group.quorum).is_some_and(|(size, quorum)| size <= quorum);
+        // After a peer removal, the group's size shrinks one epoch before the removed peer's alert resolves.
+        let needs_all = stop.peer.member
+            && stop.group.size.zip(stop.group.quorum).is_some_and(|(size, quorum)| size <= quorum);
         let is_overdue = now.since(stop.since) >= grace;
         match () {
             () if stop.has_crashed() => PlannedStop::FailedAfterRestart,
