@@ -128,7 +128,7 @@ impl HealthCheck {
                     let key = AssetKey { account, stream, consumer };
                     let Some(health_error) = ReplicaHealthError::of(&error) else { continue };
                     if check.quotes.len() < QUOTES_MAX {
-                        check.quotes.insert(key.clone(), without_paths(&error));
+                        check.quotes.insert(key.clone(), redacted(&error));
                     }
                     check.health_errors.insert(key, health_error);
                 }
@@ -136,8 +136,8 @@ impl HealthCheck {
                 (Some(_), None) => {}
                 // After a server-level error, such as a missing meta leader, no replica is checked.
                 (None, _) => match error.strip_prefix(META_WRITE_ERROR) {
-                    Some(error) => check.meta_write_error = Some(without_paths(error)),
-                    None => return Err(format!("it reports \"{}\"", without_paths(&error))),
+                    Some(error) => check.meta_write_error = Some(redacted(error)),
+                    None => return Err(format!("it reports \"{}\"", redacted(&error))),
                 },
             }
         }
@@ -201,7 +201,7 @@ impl ReplicaHealthError {
         match reason.split(": ").next().unwrap_or_default() {
             "stream catching up" => None,
             "node write error" | "stream write error" | "consumer write error" => {
-                Some(Self::WriteError(without_paths(reason)))
+                Some(Self::WriteError(redacted(reason)))
             }
             "monitor goroutine not running" | "cluster node skew detected" => Some(Self::Stopped),
             _ => Some(Self::Unhealthy),
@@ -216,11 +216,23 @@ impl ReplicaHealthError {
     }
 }
 
-/// Removes file paths from an error, and makes it short and printable. A path would reveal the account and
-/// the stream despite `--no-asset-names`, and a full disk would produce thousands of distinct errors.
-fn without_paths(error: &str) -> Arc<str> {
-    let parts: Vec<&str> = error.split(": ").filter(|part| !is_path(part)).take(8).collect();
+/// Removes file paths and the values of message headers from an error, and makes it short and printable. A path
+/// would reveal the account and the stream despite `--no-asset-names`, and a full disk would produce thousands of
+/// distinct errors.
+fn redacted(error: &str) -> Arc<str> {
+    // A quoted value can itself contain `: `, so reduce everything between the outermost quotes to one quote.
+    let quotes = error.find('"').zip(error.rfind('"'));
+    let error =
+        quotes.map_or_else(|| error.to_owned(), |(first, last)| [&error[..first], &error[last..]].concat());
+    let parts: Vec<&str> =
+        error.split(": ").filter(|part| !is_path(part) && !has_header_value(part)).take(8).collect();
     shortened(&printable(&shortened(&parts.join(": "), ERROR_MAX)), ERROR_MAX).into()
+}
+
+/// Servers quote message IDs and rollup values, and compare expected sequences as `17 vs 3`. No write error
+/// includes a subject (read in nats-server 2.14 and 2.15, `processJetStreamMsg` and `server/filestore.go`).
+fn has_header_value(text: &str) -> bool {
+    text.contains('"') || text.contains(" vs ")
 }
 
 fn is_path(text: &str) -> bool {
@@ -370,6 +382,22 @@ mod tests {
             ("stream catching up", None),
         ] {
             assert_eq!(check(&[about("S", reason)]).health_errors.remove(&key("S")), wanted, "{reason}");
+        }
+    }
+
+    #[test]
+    fn write_errors_omit_header_values() {
+        for (error, wanted) in [
+            (r#"last msgid mismatch: "order-17" vs """#, "last msgid mismatch"),
+            (r#"last msgid mismatch: "a/b: order: \"17" vs "c: order: d\\""#, "last msgid mismatch"),
+            (r#"rollup value invalid: "order""#, "rollup value invalid"),
+            ("last sequence mismatch: 17 vs 3", "last sequence mismatch"),
+            (r#"error opening msg block file ["/1.blk"]: open /1.blk: no such device"#, "no such device"),
+        ] {
+            let check = check(&[about("S", &format!("stream write error: {error}"))]);
+            let wanted = format!("stream write error: {wanted}");
+            assert!(check.quotes[&key("S")].ends_with(&wanted), "{:?}", check.quotes);
+            assert_eq!(check.health_errors[&key("S")], ReplicaHealthError::WriteError(wanted.into()));
         }
     }
 
