@@ -200,7 +200,7 @@ impl<'a> Assessment<'a> {
                 alert,
                 &check_result,
                 group.view,
-                group.impact(),
+                group.peer_counts(),
                 assets,
                 self.system_name,
                 now,
@@ -309,6 +309,10 @@ impl<'a> GroupAssessment<'a> {
     /// Returns how many peers have this verdict.
     pub(super) fn count(&self, verdict: Verdict) -> u64 {
         check::peers_of(self.found).filter(|finding| self.judge(finding).verdict == verdict).count() as u64
+    }
+
+    pub(super) fn peer_counts(&self) -> event::PeerCounts {
+        event::PeerCounts::new(self.view, self.impact(), self.found)
     }
 
     pub(super) fn impact(&self) -> Impact {

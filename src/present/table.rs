@@ -111,8 +111,11 @@ fn group_table(
     screen: Option<usize>,
     names: &ShortNames,
 ) -> String {
-    let mut text =
-        format!("{}\n  {}\n", style.paint(Tone::Strong, &names.apply(&heading(group.view))), numbers(group));
+    let mut text = format!(
+        "{}\n  {}\n",
+        style.paint(Tone::Strong, &names.apply(&heading(group.view))),
+        numbers(group, report)
+    );
     let all = group_status(group, usize::MAX, 0).peers;
     let listed: Vec<&PeerStatus> =
         all.iter().filter(|peer| shown == Shown::All || !peer.verdict.is_well()).collect();
@@ -211,7 +214,7 @@ fn heading(group: &GroupView) -> String {
     format!("{name}{clusters}{leader}")
 }
 
-fn numbers(group: &GroupAssessment<'_>) -> String {
+fn numbers(group: &GroupAssessment<'_>, report: &CheckReport) -> String {
     let all_polled = group.all_polled();
     let (impact, group) = (group.impact(), group.view);
     let complete = match &group.authority {
@@ -226,9 +229,9 @@ fn numbers(group: &GroupAssessment<'_>) -> String {
         counts.push(format!("{} of {size} responding", group.answering));
     }
     counts.push(format!("quorum {quorum}"));
-    let counts_silent_peer = all_polled && impact.online > Some(group.answering);
-    counts
-        .extend(impact.online.and(impact.failures_left).and_then(|left| tolerance(left, counts_silent_peer)));
+    let may_be_too_high = (all_polled && impact.online > Some(group.answering))
+        || report.bad().any(|it| it.reports_broken_replicas(group.key.as_str()));
+    counts.extend(impact.online.and(impact.failures_left).and_then(|left| tolerance(left, may_be_too_high)));
     format!("{}{complete}{rescue}", counts.join(", "))
 }
 

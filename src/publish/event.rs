@@ -37,7 +37,9 @@ pub use heartbeat::Heartbeat;
 pub use heartbeat::fit::fit_heartbeat;
 pub use snapshot::Snapshot;
 pub use summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX, more_unwell, peers_online, sums, well, without_a_list};
-pub(crate) use summary::{failures_survived, group_headline, peers_online_as_listed, peers_online_briefly};
+pub(crate) use summary::{
+    PeerCounts, failures_survived, group_headline, peers_online_as_listed, peers_online_briefly,
+};
 pub use truncate::{Fit, fit_to, header_bytes};
 
 /// The prefix of every alert event's `type`, which ends with the check's event name.

@@ -226,6 +226,29 @@ async fn long_names_fit_phone_screen() {
 }
 
 #[tokio::test]
+async fn omits_tolerated_failures_beside_broken_replicas() {
+    let Some(mut browser) = Browser::start() else { return };
+    let mut world =
+        World { groups: vec![group(&["s1", "s2", "s3", "s4", "s5"], "c1", "")], ..World::default() };
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
+    test_watcher.watch(&world, 3);
+    let lost = world.groups[0].server("s5").unwrap();
+    (lost.reply_mode, lost.isolated) = (ReplyMode::Silent, true);
+    test_watcher.watch(&world, 12);
+    let (mut status, directory) = (json!(test_watcher.status()), tempfile::tempdir().unwrap());
+    for (check, is_shown) in [("META_001", true), ("META_107", false)] {
+        status["incidents"][0]["check"] = check.into();
+        let (page, file) =
+            (metawatch::status::page::page(None, "test", 0), directory.path().join(format!("{check}.html")));
+        std::fs::write(&file, page.replace(">null</script>", &format!(">{status}</script>"))).unwrap();
+        browser.helper.send(json!(["open", format!("file://{}", file.display())])).await;
+        browser.wait(&format!("document.querySelector('.incident')?.textContent.includes('{check}')")).await;
+        assert_eq!(browser.text().await.contains("Can tolerate"), is_shown, "{check}");
+    }
+    browser.helper.end().await;
+}
+
+#[tokio::test]
 async fn browser_shows_outage_and_recovery() {
     let Some(mut browser) = Browser::start() else { return };
     let mut cluster = three().await;

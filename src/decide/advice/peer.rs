@@ -249,12 +249,10 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
             raft(),
         ],
         CauseKind::PartlyCutOff => vec![
+            instruct(format!("check on its host whether {shown} is waiting for its disk")),
             instruct(format!(
-                "check the network between {shown} and the leader, because other servers in its cluster can \
-                 reach it"
-            )),
-            instruct(format!(
-                "if the network is fine, check on its host whether {shown} is waiting for its disk"
+                "if not, check the network between {shown} and the leader, because other servers in its \
+                 cluster can reach it"
             )),
             raft(),
         ],

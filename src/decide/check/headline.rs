@@ -13,7 +13,7 @@ pub(crate) fn offline(name: &str, result: Option<&CheckResult>) -> String {
             format!("{name} is marked offline, but is responding and in contact with the leader")
         }
         Some(CauseKind::PartlyCutOff) => {
-            format!("{name} is partitioned from the leader and metawatch, but other servers can reach it")
+            format!("{name} has a stalled disk or is partitioned from the leader")
         }
         _ => format!("{name} is offline{}", cause_in_brackets(cause)),
     }

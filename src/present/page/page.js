@@ -222,9 +222,10 @@
       el('td', { class: 'wide' }, against && el('div', { class: 'said' }, against),
         lines.length > 0 && details(`peer ${group.group} ${one.id}`, 'What other servers report', el('div', { class: 'said' }, lines))));
   };
-  const group = one => {
-    // A silent peer's disk may be hung, so don't count on it to tolerate a failure.
-    const left = one.failures_left > 0 && one.online > one.answering ? null : one.failures_left;
+  const group = (one, incidents) => {
+    // Don't promise to tolerate a failure if a replica is broken, or a silent peer's disk may be hung.
+    const mayBeTooHigh = one.online > one.answering || incidents.some(it => it.check === 'META_107' && it.group === one.group);
+    const left = one.failures_left > 0 && mayBeTooHigh ? null : one.failures_left;
     const dots = one.peers.slice(0, 24).map(peer => el('i', {
       class: `fg-${verdicts[peer.verdict] || 'unknown'} ${peer.verdict === 'clear' ? '' : 'hollow'}`,
       title: `${peer.name === null ? peer.id : peer.name}: ${verdict(peer.verdict)}`,
@@ -254,7 +255,7 @@
     const { counts } = status;
     const more = counts.groups - status.groups.length;
     const title = counts.groups === 1 ? 'Meta group' : `${counts.groups} meta groups, ${counts.groups_not_ok} not OK`;
-    return [el('h2', {}, title), status.groups.map(group),
+    return [el('h2', {}, title), status.groups.map(one => group(one, status.incidents)),
       counts.groups === 0 && el('p', { class: 'card' }, 'No server has reported a meta group.'),
       more > 0 && el('p', { class: 'soft' }, `and ${more} more (the worst are shown first)`)];
   };

@@ -120,6 +120,11 @@ impl FindingReport {
         self.check == code::META_006 && self.verdict == Verdict::Fault
     }
 
+    /// Whether this finding reports a write error or another broken replica in `group`.
+    pub(in crate::present) fn reports_broken_replicas(&self, group: &str) -> bool {
+        self.check == code::META_107 && self.group == group && self.is_bad()
+    }
+
     /// Whether this finding is about an unresponsive peer, and `all` reports a lost quorum in the same group.
     /// The peer is then listed under the lost quorum. A peer that is still running is shown separately,
     /// because it needs different advice.

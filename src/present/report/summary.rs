@@ -25,7 +25,7 @@ enum Form {
 pub(super) fn of_system(assessment: &Assessment<'_>, findings: &[FindingReport]) -> (String, Vec<String>) {
     let problem = problem(assessment, findings);
     let worst = findings.iter().find(|finding| finding.is_bad() && finding.status() == assessment.status);
-    let numbers_in = |form| numbers(assessment, worst.map(|finding| finding.group.as_str()), form);
+    let numbers_in = |form| numbers(assessment, findings, worst.map(|finding| finding.group.as_str()), form);
     let fitting = |numbers: &[String]| {
         Some([problem.as_slice(), numbers].concat().join("; ")).filter(|line| line.len() <= SUMMARY_MAX)
     };
@@ -92,7 +92,12 @@ fn headline(assessment: &Assessment<'_>, report: &FindingReport) -> Option<Strin
 /// Returns the peer counts of each group, or totals if there are many groups. A group with a group-wide fault
 /// is skipped, because its finding includes the counts. If the summary is about the group `subject`, that
 /// group comes first and other healthy groups are omitted.
-fn numbers(assessment: &Assessment<'_>, subject: Option<&str>, form: Form) -> Vec<String> {
+fn numbers(
+    assessment: &Assessment<'_>,
+    findings: &[FindingReport],
+    subject: Option<&str>,
+    form: Form,
+) -> Vec<String> {
     let is_brief = form == Form::Brief;
     let is_subject = |group: &GroupAssessment<'_>| subject == Some(group.view.key.as_str());
     let Assessment { step, groups, .. } = assessment;
@@ -105,14 +110,15 @@ fn numbers(assessment: &Assessment<'_>, subject: Option<&str>, form: Form) -> Ve
             .any(|assessed| assessed.finding.verdict == Verdict::Fault && assessed.is_about_the_group())
     };
     let numbers = |group: &GroupAssessment<'_>| {
+        let (view, impact) = (group.view, group.impact());
         let online = if is_brief {
-            event::peers_online_briefly
+            event::peers_online_briefly(view, impact)
         } else if group.all_polled() {
-            event::peers_online
+            let has_broken_replicas = findings.iter().any(|it| it.reports_broken_replicas(view.key.as_str()));
+            event::PeerCounts { impact, has_broken_replicas }.describe(view)
         } else {
-            event::peers_online_as_listed
+            event::peers_online_as_listed(view, impact)
         };
-        let online = online(group.view, group.impact());
         let numbers = match (assessment.status, &group.view.authority) {
             (Status::Ok, Some(leader)) if !is_brief => format!("{online}, leader {}", leader.name),
             (Status::Unknown, Some(leader)) if leader.complete => {

@@ -50,7 +50,7 @@ pub(crate) const CAUSE_LABELS: [(CauseKind, &str); 14] = [
     (CauseKind::DamagedId, "corrupt peer ID"),
     (CauseKind::FlagContradicted, "marked offline but responding"),
     (CauseKind::HiddenFromUs, "unreachable from metawatch"),
-    (CauseKind::PartlyCutOff, "partial network partition"),
+    (CauseKind::PartlyCutOff, "stalled disk or partial partition"),
     (CauseKind::MonitoringStuck, "not responding to JSZ"),
     (CauseKind::TooFewMembers, "no quorum"),
     (CauseKind::GroupUnheard, "all peers unreachable"),
@@ -63,11 +63,11 @@ pub(crate) fn cause_label(cause: &str) -> String {
 }
 
 /// Returns how many more peers a group can lose, or `None` if it has already lost too many. The number is also
-/// omitted if it counts on a silent peer, whose disk may be hung.
-pub(crate) fn tolerance(failures_left: i64, counts_silent_peer: bool) -> Option<String> {
+/// omitted if it may be too high, because a replica is broken or it counts on a silent peer, whose disk may be hung.
+pub(crate) fn tolerance(failures_left: i64, may_be_too_high: bool) -> Option<String> {
     Some(match u64::try_from(failures_left).ok()? {
         0 => "cannot tolerate a failure".to_owned(),
-        _ if counts_silent_peer => return None,
+        _ if may_be_too_high => return None,
         left => format!("can tolerate {}", counted(left, "failure")),
     })
 }

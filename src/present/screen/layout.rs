@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::keys::{Controls, Sort};
 use super::{Size, incidents, short_names};
+use crate::base::code::META_107;
 use crate::base::name::{ShortNames, printable};
 use crate::base::rejection::Rejection;
 use crate::present::report::Status;
@@ -40,7 +41,7 @@ pub(super) fn body(status: &SystemStatus, controls: &Controls, size: Size, now_n
     let mut lines = incidents::lines(status, controls.details, size, now_ns, names);
     let (groups, hidden) = chosen(status, controls);
     for group in groups {
-        group_lines(group, controls, columns, names, &mut lines);
+        group_lines(group, status, controls, columns, names, &mut lines);
         lines.push(Line::default());
     }
     if status.groups.is_empty() {
@@ -98,6 +99,7 @@ fn chosen<'a>(status: &'a SystemStatus, controls: &Controls) -> (Vec<&'a GroupSt
 
 fn group_lines(
     group: &GroupStatus,
+    status: &SystemStatus,
     controls: &Controls,
     columns: usize,
     names: &ShortNames,
@@ -119,7 +121,7 @@ fn group_lines(
     };
     head.push(Some(Tone::Faint), &clusters);
     lines.push(head);
-    lines.push(numbers(group));
+    lines.push(numbers(group, status));
     let peers =
         crate::present::peers::with_fitted_names(&peers(group, controls), &group.peers, names, Some(columns));
     // When too few peers respond for a quorum, omit the evidence line below each silent peer, because the
@@ -136,12 +138,17 @@ fn group_lines(
 
 /// Returns a line such as `2 of 3 online, quorum 2, cannot tolerate a failure`. Without a leader the online
 /// count is unknown, so the line counts the responding peers instead.
-fn numbers(group: &GroupStatus) -> Line {
+fn numbers(group: &GroupStatus, status: &SystemStatus) -> Line {
     let or_unknown = |number: Option<u64>| number.map_or_else(|| "?".to_owned(), |number| number.to_string());
     let (count, what) = group.online.map_or((group.answering, "responding"), |online| (online, "online"));
     let (size, quorum) = (or_unknown(group.size), or_unknown(group.quorum));
     let mut line = Line::plain(&format!("  {count} of {size} {what}, quorum {quorum}"));
-    if let Some(text) = group.failures_left.and_then(|left| tolerance(left, count > group.answering)) {
+    let may_be_too_high = count > group.answering
+        || status
+            .incidents
+            .iter()
+            .any(|it| it.incident.check == META_107 && it.incident.group == group.group);
+    if let Some(text) = group.failures_left.and_then(|left| tolerance(left, may_be_too_high)) {
         let is_last = group.failures_left == Some(0) && group.size.is_some_and(|size| size > 2);
         line.push(None, ", ");
         line.push(is_last.then_some(Tone::Bad), &text);

@@ -180,7 +180,7 @@ fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
     let several = view.groups.len();
     parts.push(match assessment.groups.as_slice() {
         [] => "no meta group found".to_owned(),
-        [group] => event::peers_online(group.view, group.impact()),
+        [group] => group.peer_counts().describe(group.view),
         _ if counts.groups_not_ok == 0 => format!("all {several} meta groups are healthy"),
         _ => format!("{} of {several} meta groups are healthy", several as u64 - counts.groups_not_ok),
     });

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::summary::EventText;
+use super::summary::{EventText, PeerCounts};
 use super::summary_parts::{ImpactKind, SummaryParts};
 use super::truncate::fit;
 use super::{
@@ -84,7 +84,7 @@ pub(crate) fn build(
     let words = if is_group_retired && transition.reason == Reason::Forgotten {
         summary::of_retirement(alert)
     } else {
-        event_text(transition, result, check, group, impact, now)
+        event_text(transition, result, check, group, PeerCounts::new(group, impact, context.findings), now)
     };
     let summary = summarize(transition, words, &Labels::new(system_name, group, peer, result), &mut details);
     let condition = check.about == check::Subject::Condition;
@@ -127,7 +127,7 @@ pub(crate) fn page_summary(
     alert: &Alert,
     result: &CheckResult,
     group: &GroupView,
-    impact: Impact,
+    counts: PeerCounts,
     report: Option<&AssetReport>,
     system_name: Option<&str>,
     now: Stamp,
@@ -135,7 +135,7 @@ pub(crate) fn page_summary(
     let check = check::by_code(alert.identity.check)?;
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
     let transition = Transition { alert: alert.clone(), reason: Reason::Observed, finding: None };
-    let words = event_text(&transition, Some(result), check, group, impact, now);
+    let words = event_text(&transition, Some(result), check, group, counts, now);
     let assets = report.filter(|_| carries_impact(check.code)).map(|report| report.impact.clone());
     let possible_impact = possible_impact(alert, Some(result), report);
     let local_impact = assets.clone().filter(|_| is_impact_local(group, Some(result)));
@@ -159,7 +159,7 @@ fn event_text(
     result: Option<&CheckResult>,
     check: &Check,
     group: &GroupView,
-    impact: Impact,
+    counts: PeerCounts,
     now: Stamp,
 ) -> EventText {
     let Transition { alert, reason, .. } = transition;
@@ -173,8 +173,8 @@ fn event_text(
         _ if check.about == check::Subject::Condition => {
             summary::of_condition(alert, *reason, result, check, &subject, now)
         }
-        Some(_) => summary::of_peer(alert, *reason, result, &subject, group, impact, now),
-        None => summary::of_group(alert, *reason, result, check, group, impact, now),
+        Some(_) => summary::of_peer(alert, *reason, result, &subject, group, counts, now),
+        None => summary::of_group(alert, *reason, result, check, group, counts, now),
     })
 }
 
@@ -420,7 +420,8 @@ mod tests {
         let mut details = Details { impact: serde_json::from_value(impact).unwrap(), ..Details::default() };
         let group = GroupView::unshown(Name::new("default"), Name::default());
         let check = check::by_code("META_006").unwrap();
-        let words = event_text(&transition, None, check, &group, check::impact(&group, &[]), now);
+        let counts = PeerCounts::new(&group, check::impact(&group, &[]), &[]);
+        let words = event_text(&transition, None, check, &group, counts, now);
         let summary = summarize(&transition, words, &Labels::new(None, &group, None, None), &mut details);
         assert!(details.impact.is_some());
         [summary, details.description.unwrap()]

@@ -310,7 +310,7 @@ fn summary(
     }
     let heard = format!("{} of {} servers responded", view.epoch.heard, view.epoch.expected);
     let groups = view.groups.iter().map(|group| {
-        let online = super::summary::peers_online(group, table.impact(group, findings));
+        let online = super::PeerCounts::new(group, table.impact(group, findings), findings).describe(group);
         if view.groups.len() == 1 { online } else { format!("{}: {online}", group.key) }
     });
     let groups: Vec<String> = groups.collect();
@@ -332,7 +332,7 @@ fn summary_of_many(
 ) -> String {
     let mut text = format!("{}: {}", status.as_str(), super::summary::sums(view.groups.len(), &view.epoch));
     for group in unhealthy.iter().take(WORST_NAMED_MAX) {
-        let online = super::summary::peers_online(group, table.impact(group, findings));
+        let online = super::PeerCounts::new(group, table.impact(group, findings), findings).describe(group);
         text.push_str(&format!("; {}: {online}", group.key));
     }
     match unhealthy.len().saturating_sub(WORST_NAMED_MAX) {

@@ -11,7 +11,8 @@ use crate::decide::check::attribution::Attribution;
 use crate::decide::check::clusters;
 use crate::decide::check::unreachable::{absentees, may_work_elsewhere, missing_peers, our_side};
 use crate::decide::check::{
-    CauseKind, Check, CheckResult, Grounds, Impact, ProbableCause, Site, Verdict, Witness, offline,
+    self, CauseKind, Check, CheckResult, Finding, Grounds, Impact, ProbableCause, Site, Verdict, Witness,
+    offline,
 };
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, EpochFacts, GroupView, PeerView, Run};
@@ -40,9 +41,9 @@ impl EventText {
         Self { description: headline.clone(), headline, ..Self::default() }
     }
 
-    fn with_peers(headline: String, in_full: &str, group: &GroupView, impact: Impact) -> Self {
-        let description = format!("{in_full}. {}", sentence(&peers_online(group, impact), group));
-        Self { headline, peers: peers_in_summary(group, impact), description, ..Self::default() }
+    fn with_peers(headline: String, in_full: &str, group: &GroupView, counts: PeerCounts) -> Self {
+        let description = format!("{in_full}. {}", sentence(&counts.describe(group), group));
+        Self { headline, peers: peers_in_summary(group, counts.impact), description, ..Self::default() }
     }
 }
 
@@ -101,7 +102,7 @@ pub(super) fn of_peer(
     result: Option<&CheckResult>,
     name: &str,
     group: &GroupView,
-    impact: Impact,
+    counts: PeerCounts,
     now: Stamp,
 ) -> EventText {
     let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));
@@ -130,9 +131,11 @@ pub(super) fn of_peer(
             // include the failed leader.
             let cannot_write =
                 result.is_some_and(|result| result.probable_cause == Some(ProbableCause::CannotWrite));
+            let impact = counts.impact;
             let online = impact.online.or(impact.last_online.filter(|_| cannot_write));
             let impact = Impact { online, failures_left: Impact::failures_left(group, online), ..impact };
-            let mut text = EventText::with_peers(headline, &format!("{in_full}{confirmed}"), group, impact);
+            let counts = PeerCounts { impact, ..counts };
+            let mut text = EventText::with_peers(headline, &format!("{in_full}{confirmed}"), group, counts);
             // Say that the crashed server was the leader. The default text would call it an unreachable
             // leader.
             let was_leader = group.authority.is_none() && group.silent_leader == alert.identity.peer;
@@ -151,7 +154,7 @@ pub(super) fn of_peer(
             None => format!("{name} is back after {duration}"),
         },
     };
-    EventText::with_peers(headline.clone(), &headline, group, impact)
+    EventText::with_peers(headline.clone(), &headline, group, counts)
 }
 
 /// Returns the text of an event about a whole group.
@@ -161,7 +164,7 @@ pub(super) fn of_group(
     result: Option<&CheckResult>,
     check: &Check,
     group: &GroupView,
-    impact: Impact,
+    counts: PeerCounts,
     now: Stamp,
 ) -> EventText {
     if alert.is_open() {
@@ -213,7 +216,7 @@ pub(super) fn of_group(
             format!("{} again after {duration}{leader}", well(check, &name)),
         ),
     };
-    EventText::with_peers(headline, &in_full, group, impact)
+    EventText::with_peers(headline, &in_full, group, counts)
 }
 
 /// Returns the event text for a check that supplies its own wording (`Subject::Condition`). `subject` names
@@ -477,6 +480,31 @@ pub fn without_a_list(group: &GroupView) -> String {
     }
 }
 
+/// The numbers of a group's peers, for use in text.
+#[derive(Clone, Copy)]
+pub(crate) struct PeerCounts {
+    pub(crate) impact: Impact,
+    /// Whether META_107 reports a write error or another broken replica. One failure can then cost a quorum,
+    /// however many peers are online.
+    pub(crate) has_broken_replicas: bool,
+}
+
+impl PeerCounts {
+    pub(crate) fn new(group: &GroupView, impact: Impact, findings: &[Finding]) -> Self {
+        let is_broken = |finding: &Finding| !finding.verdict.is_well() && finding.check == code::META_107;
+        Self { impact, has_broken_replicas: check::of_group(findings, &group.key).iter().any(is_broken) }
+    }
+
+    /// Like [`peers_online`], but doesn't say that a group with broken replicas can tolerate a failure.
+    pub(crate) fn describe(self, group: &GroupView) -> String {
+        let Self { impact, has_broken_replicas } = self;
+        if has_broken_replicas && impact.failures_left > Some(0) && !counts_silent_peer(group, impact) {
+            return peers_online_briefly(group, impact);
+        }
+        peers_online(group, impact)
+    }
+}
+
 /// Returns text such as `2 of 3 peers online, one more failure would take down the JetStream API`.
 pub fn peers_online(group: &GroupView, impact: Impact) -> String {
     if impact.failures_left > Some(0) && counts_silent_peer(group, impact) {
@@ -593,7 +621,7 @@ fn why_suspected(result: &CheckResult) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::decide::check::{Cause, Finding, Problem, Severity};
+    use crate::decide::check::{Cause, Problem, Severity};
 
     #[test]
     fn suspected_site_outage_is_not_stated_as_fact() {

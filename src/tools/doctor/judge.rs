@@ -73,7 +73,7 @@ pub fn account(facts: &AccountFacts<'_>) -> Item {
             Outcome::Unknown,
             format!("no server responded in {}", named("this account")),
         )
-        .next("check the permissions below"),
+        .next("check the permissions below, and look for stalled storage on the servers"),
         AccountFacts { imported: true, .. } => {
             let text = format!(
                 "{} imports the requests from the system account. It receives no shutdown events, so a stop \

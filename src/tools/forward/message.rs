@@ -19,7 +19,8 @@ use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
 /// The name of the alert that fires when the heartbeats stop.
 pub(super) const QUIET: &str = "MetawatchQuiet";
 pub(super) const QUIET_ADVICE: &str = "check that the NATS servers and the watchers are running, and that the \
-    forwarder can reach NATS. Also look for rejected credentials in the watchers' logs";
+    forwarder can reach NATS. Also look for stalled storage on the servers, and for rejected credentials in the \
+    watchers' logs";
 /// The `type` values of the webhook bodies that the forwarder creates itself, as opposed to the watchers'
 /// alert events.
 pub(super) const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";

@@ -196,7 +196,8 @@ impl Forward {
                      --keep expires",
                 )
             } else {
-                let usual = "check the servers, the network and the credentials with metawatch doctor";
+                let usual = "check the servers, the network and the credentials with metawatch doctor, \
+                             and look for stalled storage";
                 Line::error(cause.headline(&self.host))
                     .hint(cause.rejection().map_or(usual, Rejection::advice))
             });

@@ -66,7 +66,7 @@ impl Trouble {
                 format!(
                     "check that the user is in the system account, and has permission to publish to \
                      {PING_JSZ:?} and subscribe to \"{inbox_prefix}.>\" (or set --inbox-prefix); if the \
-                     servers are slow, increase --timeout"
+                     servers are slow, look for stalled storage or increase --timeout"
                 ),
             ),
             Self::Disconnected => Failure::new(

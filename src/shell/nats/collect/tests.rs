@@ -107,6 +107,7 @@ async fn epoch_without_replies_times_out() {
     let gathered = fixture.epoch().await;
     assert_eq!((gathered.ended, took(&gathered)), (Ended::Deadline, 5_000));
     assert_eq!(fixture.collector.trouble(&gathered), Some(Trouble::NoReply));
+    assert!(Trouble::NoReply.failure("_INBOX").hint().contains("stalled storage"));
 }
 
 #[tokio::test(start_paused = true)]

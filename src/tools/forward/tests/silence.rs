@@ -339,6 +339,12 @@ fn alert_explains_that_watcher_credentials_were_rejected() {
 }
 
 #[test]
+fn advice_for_blind_watcher_mentions_stalled_storage() {
+    let message = Message::of(r#"{"type":"io.metawatch.forward.v1.quiet","state":"firing"}"#);
+    assert!(serde_json::to_value(message).unwrap()["advice"].to_string().contains("stalled storage"));
+}
+
+#[test]
 fn flapping_connection_neither_delays_nor_repeats_page() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
     harness.run(10, &[], |_| OK);

@@ -72,9 +72,10 @@ fn assert_outputs(process: &Pipeline, result: &EpochResult, wanted: Status, chec
         nagios::render(brief),
         text::render(brief, plain),
         table::render(&assessment, &view, Shown::All, plain, None),
-        screen.draw(Size { columns: 80, rows: 24 }, since.wall_ns())[0].text(),
+        screen.draw(Size { columns: 80, rows: 60 }, since.wall_ns()).iter().map(|line| line.text()).collect(),
     ] {
         assert!(page.starts_with(wanted.as_str()), "{checks:?} is {wanted:?}: {page}");
+        assert!(!(checks.contains("META_107") && page.contains("can tolerate")), "{page}");
     }
     let metrics = prometheus::render(whole);
     assert!(metrics.contains(&format!("\nmetawatch_status {}\n", wanted.code())), "{checks:?}: {metrics}");
@@ -170,6 +171,28 @@ fn outputs_agree_for_every_check() {
 }
 
 #[test]
+fn no_output_promises_tolerance_beside_write_error() {
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[("R3", &[1, 2, 3])]));
+    watcher.run(3);
+    watcher.errors = vec![(3, "R3", "stream write error: no space left on device")];
+    watcher.run(60);
+    let mut poll =
+        |process: &Pipeline| watcher.cluster.epoch(|number, now, timeout| process.plan(number, now, timeout));
+    let gathered = poll(&watcher.pipeline);
+    let result = watcher.pipeline.run_epoch(&gathered);
+    assert!(compare(&watcher.pipeline, &result, poll).contains("META_107"));
+    let heartbeat = result.step.heartbeat;
+    assert!(heartbeat.summary.ends_with("3 of 3 peers online"), "{}", heartbeat.summary);
+    assert_eq!(heartbeat.groups[0].failures_left, Some(1));
+
+    watcher.cluster.dead.insert(2);
+    watcher.run(5);
+    watcher.cluster.dead.clear();
+    let events = json!(watcher.run(10)).to_string();
+    assert!(events.contains("s2 is back") && !events.contains("can tolerate"), "{events}");
+}
+
+#[test]
 fn down_line_counts_the_streams_that_it_does_not_name() {
     let streams = ["A", "B", "C", "D", "E", "F", "G", "H", "I"].map(|name| (name, &[3][..]));
     let mut watcher = Watcher::new(FakeCluster::new(3, &streams));
@@ -179,4 +202,23 @@ fn down_line_counts_the_streams_that_it_does_not_name() {
     let gathered = watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
     let notes: Vec<String> = AssetOverview::of(&watcher.pipeline.run_epoch(&gathered)).notes(None).collect();
     assert!(notes.iter().any(|it| it.starts_with("down: ") && it.ends_with("/E and 4 more")), "{notes:?}");
+}
+
+/// Once a hung disk blocks a server's Raft node, the server looks the same as in a partial partition.
+#[test]
+fn partial_partition_may_be_stalled_disk() {
+    let (mut script, mut watcher) = (Script::default(), pipeline(Duration::from_secs(1)));
+    assert!(script.header("group s1 s2 s3 leader s1 version 2.14"));
+    let mut view = String::new();
+    for (number, clause) in (1..15).zip(["s3 heard by s2", "s3 silent", "s1 says s3 lost 12s"].iter().cycle())
+    {
+        script.apply(clause).unwrap();
+        script.world.epoch = number;
+        let now = Stamp::new(0, BEGIN_NS).plus(Duration::from_secs(number));
+        let result = watcher.run_epoch(&gather(&script, &watcher, number, now).0);
+        let assessment = Assessment::new(&result, watcher.alert_table());
+        view = table::render(&assessment, &table::problems(&assessment), Shown::All, Style::new(false), None);
+    }
+    assert!(view.starts_with("CRITICAL  s3 has a stalled disk or is partitioned from the leader"), "{view}");
+    assert!(view.contains("(stalled disk or partial partition)"), "{view}");
 }
