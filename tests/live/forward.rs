@@ -16,6 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 
 use crate::cluster::config::User;
+use crate::cluster::delay::Distance;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout};
@@ -56,10 +57,24 @@ async fn dead_mans_switch_not_pinged_if_heartbeats_are_denied() {
     let credentials = [("NATS_USER", "alerts"), ("NATS_PASSWORD", "alerts")];
     let forwarder = Forwarder::start_in(&cluster, &["--webhook", &hook, "--ping-url", &ping], &credentials);
     forwarder.wait_for_log("pausing pings: this user has no permission to subscribe to heartbeats").await;
-    publish(&cluster, &event(1, "firing")).await;
+    publish(&cluster, &[&forwarder], &event(1, "firing")).await;
     assert_eq!(pager.sent(1).await[0].1["state"], "firing");
     forwarder.stop().await;
     assert_eq!(switch.requests.lock().unwrap().concat(), "");
+}
+
+/// The forwarder logs that it is forwarding long before its subscription reaches the server.
+#[tokio::test]
+async fn distant_forwarder_receives_first_event() {
+    let (cluster, distance, pager) =
+        (alone(Layout::cluster(1)).await, Distance::start().unwrap(), Mock::default());
+    distance.set_millis(400);
+    let port = cluster.url("s1").rsplit(':').next().unwrap().parse().unwrap();
+    let server = format!("127.0.0.1:{}", distance.proxy(port).unwrap());
+    let hook = format!("http://{}/", pager.listen().await);
+    let forwarder = Forwarder::start(&cluster, &["--server", &server, "--webhook", &hook]);
+    publish(&cluster, &[&forwarder], &event(1, "firing")).await;
+    assert_eq!(pager.sent(1).await[0].1["state"], "firing");
 }
 
 /// Starts an https receiver. Returns it with its address and its self-signed certificate.
@@ -102,10 +117,7 @@ async fn https_delivery_verifies_ca_and_honours_proxy() {
         &cluster,
         &["--webhook", &silent, "--webhook", &hook, "--receiver-tlsca", ca.to_str().unwrap()],
     );
-    for forwarder in [&untrusting, &trusting] {
-        forwarder.wait_for_log("forwarding to webhook http").await;
-    }
-    publish(&cluster, &event(1, "firing")).await;
+    publish(&cluster, &[&untrusting, &trusting], &event(1, "firing")).await;
     assert_eq!(mock.sent(1).await.len(), 1);
     untrusting.wait_for_log("TLS: invalid peer certificate").await;
     trusting.wait_for_log("no response within 10 s").await;

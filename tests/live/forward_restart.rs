@@ -19,7 +19,7 @@ async fn undelivered_events_survive_forwarder_crash() {
     let flags = ["--webhook", &hook, "--state", state.to_str().unwrap()];
     let forwarder = Forwarder::start(&cluster, &flags);
     forwarder.wait_for_log("forwarding to webhook http").await;
-    publish(&cluster, &event(1, "suspected")).await;
+    publish(&cluster, &[&forwarder], &event(1, "suspected")).await;
     forwarder.wait_for_log("queued: cannot connect").await;
     wait_until(|| std::fs::read_to_string(&state).is_ok_and(|text| text.contains("suspected"))).await;
     forwarder.kill().await;
@@ -27,9 +27,9 @@ async fn undelivered_events_survive_forwarder_crash() {
     let forwarder = Forwarder::start(&cluster, &flags);
     forwarder.wait_for_log("1 events from before the restart").await;
     forwarder.wait_for_log("forwarding to webhook http").await;
-    publish(&cluster, &event(2, "firing")).await;
-    publish(&cluster, &event(1, "suspected")).await;
-    publish(&cluster, &event(3, "resolved")).await;
+    publish(&cluster, &[&forwarder], &event(2, "firing")).await;
+    publish(&cluster, &[&forwarder], &event(1, "suspected")).await;
+    publish(&cluster, &[&forwarder], &event(3, "resolved")).await;
     wait_until(|| std::fs::read_to_string(&state).is_ok_and(|text| text.contains("resolved"))).await;
     let log = forwarder.stop().await;
     assert!(log.contains("stopped before all alerts were delivered"), "{log}");
@@ -49,8 +49,8 @@ async fn undelivered_events_survive_forwarder_crash() {
     // Delivered events are not sent again after a restart, and the state file contains no secrets.
     let forwarder = Forwarder::start(&cluster, &flags);
     forwarder.wait_for_log("forwarding to webhook http").await;
-    publish(&cluster, &event(3, "resolved")).await;
-    publish(&cluster, &event(4, "firing")).await;
+    publish(&cluster, &[&forwarder], &event(3, "resolved")).await;
+    publish(&cluster, &[&forwarder], &event(4, "firing")).await;
     assert_eq!(mock.sent(4).await[3].1["seq"], 4);
     assert!(!forwarder.log().contains("from before the restart"), "{}", forwarder.log());
     assert!(!std::fs::read_to_string(&state).unwrap().contains("s3cr3t"));
@@ -92,7 +92,7 @@ async fn alertmanager_accepts_unusual_field_values() {
         odd("PLAIN", &|_| {}),
     ];
     for event in &events {
-        publish(&cluster, event).await;
+        publish(&cluster, &[&forwarder], event).await;
     }
     for event in &events {
         let check = event["check"].as_str().unwrap();
@@ -117,7 +117,7 @@ async fn undelivered_events_survive_config_changes() {
     let [old, new] = ["old", "new"].map(|path| format!("http://{address}/{path}"));
     let forwarder = Forwarder::start_in(&cluster, &["--webhook", &old], &home);
     forwarder.wait_for_log("forwarding to webhook http").await;
-    publish(&cluster, &event(1, "firing")).await;
+    publish(&cluster, &[&forwarder], &event(1, "firing")).await;
     forwarder.wait_for_log("queued: cannot connect").await;
     forwarder.stop().await;
     let forwarder = Forwarder::start_in(&cluster, &["--webhook", &new, "--webhook", &old], &home);

@@ -71,7 +71,7 @@ async fn webhook_retries_keep_order_and_headers() {
     forwarder.wait_for_log("forwarding to webhook http").await;
     let events = [event(1, "firing"), event(2, "firing"), event(2, "firing"), event(3, "resolved")];
     for event in &events {
-        publish(&cluster, event).await;
+        publish(&cluster, &[&forwarder], event).await;
     }
     // If a receiver accepts a firing event after the resolution has reached the forwarder, the forwarder
     // repeats the resolution under a new ID. That depends on timing, so ignore the repeat.

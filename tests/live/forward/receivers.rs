@@ -92,7 +92,7 @@ async fn vendor_payloads_valid_and_escaped() {
     (events[2]["summary"], events[2]["peer"]["name"]) = (NAME.repeat(99).into(), NAME.repeat(99).into());
     events[2]["advice"] = vec![json!({"do": NAME.repeat(99)}); 20].into();
     for (before, event) in events.iter().enumerate() {
-        publish(&cluster, event).await;
+        publish(&cluster, &[&forwarder, &only_critical], event).await;
         slack.0.sent(before + 1).await;
         // Wait for each delivery, because PagerDuty gets only the latest of several queued events. It is one
         // request behind Slack, because it doesn't get the initial warning.
@@ -215,10 +215,10 @@ async fn delivery_is_logged_unless_template_renders_nothing() {
     ];
     let forwarder = Forwarder::start(&cluster, &flags);
     forwarder.wait_for_log("forwarding to slack").await;
-    publish(&cluster, &event(1, "firing")).await;
+    publish(&cluster, &[&forwarder], &event(1, "firing")).await;
     forwarder.wait_for_log("delivered a critical alert to webhook").await;
     forwarder.wait_for_log("delivered a critical alert to slack").await;
-    publish(&cluster, &event(2, "resolved")).await;
+    publish(&cluster, &[&forwarder], &event(2, "resolved")).await;
     forwarder.wait_for_log("delivered a resolution to slack").await;
     let log = forwarder.stop().await;
     assert!(!log.contains("delivered a resolution to webhook"), "{log}");
