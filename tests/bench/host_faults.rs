@@ -1,8 +1,9 @@
 //! Tests faults that leave a server running, while an application writes and reads and the meta log is idle.
 //!
-//! After 90 seconds of an outage, a page must be open. After the runbook's repair, every page must resolve and
-//! the application must work again.
+//! After 90 seconds of an outage, the expected pages must be open, and no healthy server may ever be paged for.
+//! After the runbook's repair, every page must resolve and the application must work again.
 
+mod expected;
 mod late_replies;
 mod system;
 mod workload;
@@ -17,6 +18,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::figures::{print_line, progress};
 use crate::network::topologies::Plan;
+use expected::ExpectedPages;
 use system::System;
 
 /// How long an outage may last without an open page.
@@ -129,10 +131,13 @@ async fn trial(row: &Row<'_>, system: &mut System) -> io::Result<String> {
 
     let began = inject(row.fault, faulty, &leader, system).await?;
     sleep_until((began + UNPAGED_MAX).into()).await;
-    let (down, is_paged) = (workload.down(), system.has_open_page());
+    let (down, open) = (workload.down(), system.open_pages());
+    if system.proxies.is_ineffective() {
+        return Err(io::Error::other("the proxies have delayed no reply"));
+    }
     repair(row.fault, faulty, &leader, system).await?;
     let recovered = async {
-        while system.has_open_page() || !workload.down().is_empty() {
+        while !system.open_pages().is_empty() || !workload.down().is_empty() {
             sleep(Duration::from_millis(250)).await;
         }
     };
@@ -140,22 +145,21 @@ async fn trial(row: &Row<'_>, system: &mut System) -> io::Result<String> {
 
     let mut pages = system.critical_notifications();
     let mut groups = BTreeSet::new();
-    pages.retain(|page| page.is_firing && groups.insert(page.group.clone()));
-    let (must_page, may_page) = match row.fault {
-        Fault::Frozen(_) | Fault::ReadOnly | Fault::CrashWithLateLeader => (true, true),
-        // Some versions carry on once they can open files again.
-        Fault::NoDescriptors => (!down.is_empty(), true),
-        Fault::Snapshot | Fault::LateReplies => (!down.is_empty(), false),
-    };
+    let expected = ExpectedPages::new(row.fault, faulty, !down.is_empty());
+    pages.retain(|page| page.is_firing);
+    let false_page = pages.iter().find(|page| page.at < began || !expected.allows(page)).cloned();
+    pages.retain(|page| groups.insert(page.group.clone()));
     let first = pages.first().map_or("–".to_owned(), |page| format!("{:.0?}", page.at - began));
     let summaries: Vec<&str> = pages.iter().map(|page| page.summary.as_str()).collect();
     let cells = format!("{} | {} | {first} | {}", faulty.join(" "), down.join(" "), summaries.join(" / "));
-    let broken_rule = if pages.first().is_some_and(|page| !may_page || page.at < began) {
-        "a false page".to_owned()
-    } else if must_page && !is_paged {
-        "no open page".to_owned()
+    let broken_rule = if let Some(page) = false_page {
+        format!("a false page ({})", page.summary)
+    } else if let Some(missing) = expected.missing_from(&open) {
+        format!("no open page for {missing}")
+    } else if !down.is_empty() && open.is_empty() {
+        "an outage without a page".to_owned()
     } else if !has_recovered {
-        format!("no recovery (open page: {}, down: {:?})", system.has_open_page(), workload.down())
+        format!("no recovery (open pages: {}, down: {:?})", system.open_pages().len(), workload.down())
     } else {
         return Ok(cells);
     };

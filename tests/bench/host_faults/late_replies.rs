@@ -3,6 +3,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy};
@@ -15,8 +16,23 @@ use tokio::time::sleep;
 use crate::cluster::Cluster;
 use crate::cluster::background::Background;
 
-/// The slow server's name, and the delay of its replies.
-type Delay = (String, Duration);
+#[derive(Default)]
+struct Delay {
+    server: String,
+    by: Duration,
+    has_applied: AtomicBool,
+}
+
+impl Delay {
+    /// Returns how long to hold a message, if it is one of the slow server's `JSZ` replies.
+    fn apply(&self, message: &[u8]) -> Option<Duration> {
+        let (text, sender) =
+            (String::from_utf8_lossy(message), format!(r#"{{"server":{{"name":"{}""#, self.server));
+        let applies = text.contains(&sender) && text.contains(r#""meta_cluster""#);
+        self.has_applied.fetch_or(applies, Ordering::Relaxed);
+        applies.then_some(self.by)
+    }
+}
 
 pub(super) struct Proxies {
     /// The proxies' addresses, in the order of the cluster's servers.
@@ -44,7 +60,13 @@ impl Proxies {
     }
 
     pub(super) fn delay(&self, server: &str, by: Duration) {
-        self.delay.send_replace((server.to_owned(), by));
+        self.delay.send_replace(Delay { server: server.to_owned(), by, ..Delay::default() });
+    }
+
+    /// Whether a delay is set but has matched no reply, as would happen if the replies were compressed.
+    pub(super) fn is_ineffective(&self) -> bool {
+        let delay = self.delay.borrow();
+        !delay.by.is_zero() && !delay.has_applied.load(Ordering::Relaxed)
     }
 }
 
@@ -69,8 +91,8 @@ async fn deliver(
         (BufReader::new(server), Arc::new(Mutex::new(client)), JoinSet::new());
     loop {
         let message = read_message(&mut server).await?;
-        let ((name, delay), text) = (delay.borrow().clone(), String::from_utf8_lossy(&message));
-        if text.contains(&format!(r#"{{"server":{{"name":"{name}""#)) && text.contains(r#""meta_cluster""#) {
+        let delay = delay.borrow().apply(&message);
+        if let Some(delay) = delay {
             let client = Arc::clone(&client);
             held.spawn(async move {
                 sleep(delay).await;

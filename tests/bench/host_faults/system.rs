@@ -77,9 +77,10 @@ impl System {
         self.pager.notifications().into_iter().filter(|page| page.labels["severity"] == "critical").collect()
     }
 
-    pub(super) fn has_open_page(&self) -> bool {
-        let latest = self.critical_notifications().into_iter().map(|page| (page.group, page.is_group_firing));
-        latest.collect::<BTreeMap<_, _>>().into_values().any(|is_firing| is_firing)
+    /// Returns the latest notification of each Alertmanager group that is still firing.
+    pub(super) fn open_pages(&self) -> Vec<Page> {
+        let latest = self.critical_notifications().into_iter().map(|page| (page.group.clone(), page));
+        latest.collect::<BTreeMap<_, _>>().into_values().filter(|page| page.is_group_firing).collect()
     }
 
     /// Copies the logs of the servers and their watchers to a directory.
