@@ -80,9 +80,9 @@ async def connect(servers: Servers, user: str) -> Client:
 
 
 class Application:
-    def __init__(self, client: Client, replicas: tuple[int, ...]) -> None:
+    def __init__(self, client: Client, replicas: tuple[int, ...], streams: tuple[tuple[str, str, int], ...]) -> None:
         self.client = client
-        self.streams = [Stream(*each) for each in itertools.product(KINDS, ("file", "memory"), replicas)]
+        self.streams = [Stream(*each) for each in streams or itertools.product(KINDS, ("file", "memory"), replicas)]
         # A stream with `no_ack` promises nothing to a publisher, so these are idle and only their settings count.
         self.idle_streams = [Stream("NOACK", "file", count) for count in replicas]
         self.withholds_acks = True

@@ -749,6 +749,10 @@ class Recipe:
     routes: tuple[str, ...] = ALL
     has_operator: bool = False
     domain: str = ""
+    # The kind, storage and replica count of each stream, if the recipe doesn't use all combinations.
+    streams: tuple[tuple[str, str, int], ...] = ()
+    # The servers whose stores are on their own file systems.
+    disks: tuple[str, ...] = ()
 
 
 RECIPES = {

@@ -16,13 +16,15 @@ from pathlib import Path
 from typing import Any
 
 from application import Application, Stream, connect
+from disks import Disk
 from domains import DOMAIN_RECIPES
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 from recipes import RECIPES, Operator, Recipe
 from servers import Failed, Servers
+from write_errors import WRITE_ERROR_RECIPES
 
-ALL_RECIPES = RECIPES | DOMAIN_RECIPES
+ALL_RECIPES = RECIPES | DOMAIN_RECIPES | WRITE_ERROR_RECIPES
 # How Go writes a time that is not set.
 ZERO_TIME = "0001-01-01T00:00:00Z"
 
@@ -85,7 +87,9 @@ async def judge(admin: Client, application: Application, recipe: Recipe) -> tupl
     await asyncio.sleep(5)
     short = await shortfalls(admin, application)
     await application.read_backlogs()
-    passed, lines = True, []
+    acknowledged = sum(len(numbers) for it in application.streams for numbers in it.acknowledged.values())
+    missing = sum(sum(it.lost().values()) for it in application.streams)
+    passed, lines = True, [f"{acknowledged} messages acknowledged, {missing} missing"]
     for stream in application.streams + application.idle_streams:
         found = await changes(application, stream, recipe)
         if stream.lost() or short.get(stream.name):
@@ -113,13 +117,13 @@ async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
     if recipe.has_operator:
         await servers.push_accounts()
     admin = await connect(servers, "admin")
-    application = Application(await connect(servers, "app"), recipe.replicas)
+    application = Application(await connect(servers, "app"), recipe.replicas, recipe.streams)
+    operator = Operator(servers, application)
     try:
         await admin.subscribe("metawatch.alert.META_109.>", cb=note)
         await application.start()
         await servers.watch()
         await application.writes_again()
-        operator = Operator(servers, application)
         await recipe.steps(operator)
         await application.writes_again()
         passed, lines = await judge(admin, application, recipe)
@@ -128,7 +132,7 @@ async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
             return False, [*lines, "s1 does not rejoin after a restart"]
         return passed, lines
     except Failed as failure:
-        return False, str(failure).splitlines()
+        return False, operator.notes + str(failure).splitlines()
     finally:
         await application.close()
         with contextlib.suppress(OSError):
@@ -136,10 +140,15 @@ async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
 
 
 async def attempt_and_stop(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
+    disks = [Disk(servers.store(name)) for name in recipe.disks]
     try:
+        for disk in disks:
+            disk.create()
         return await attempt(servers, recipe)
     finally:
         await servers.close()
+        for disk in disks:
+            disk.unmount()
 
 
 def trial(binary: Path, name: str) -> bool:

@@ -324,8 +324,8 @@ fn by_diagnosis(input: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
             ))]
         }
         DiagnosisKind::MetaStopped | DiagnosisKind::LogFailed => vec![instruct(format!(
-            "the meta layer of {shown} has stopped. Look for a failed write in its log, repair its disk, \
-             and restart it"
+            "the meta layer of {shown} has stopped. Look for a failed write in its log, and read \
+             `metawatch explain write-error` before you repair its disk or restart it"
         ))],
         // These diagnoses describe the whole group, so they don't determine the advice for one peer.
         DiagnosisKind::Observer | DiagnosisKind::NeverHadLeader => return None,

@@ -11,7 +11,6 @@ use super::{
     Advice, GroupCase, PeerCase, for_disagreement, for_group, instruct, list, peer, raft, run, run_metawatch,
     supercluster,
 };
-use crate::base::code;
 use crate::base::name::{Name, join_some};
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, ProbableCause, Verdict};
@@ -131,37 +130,26 @@ fn for_busy(name: &str) -> Vec<Advice> {
     ]
 }
 
-fn for_write_error(name: &str) -> Vec<Advice> {
+fn for_write_error(server: &str) -> Vec<Advice> {
     vec![
-        instruct(format!("repair the disk of {name}, which may be full, read-only or failing")),
         instruct(format!(
-            "then restart {name}, because it never retries the write. That empties its R1 memory streams"
+            "if the disk of {server} is read-only or failing, copy its store before you unmount it, reboot or \
+             delete the pod, or R1 streams lose their latest messages"
         )),
-        // The runbook section is normally chosen by the alert's public `CauseKind`. A write error has none of
-        // its own, so name the section explicitly.
         run_metawatch(
-            "read the runbook",
-            &format!("explain {} {}", code::META_001, ProbableCause::CANNOT_WRITE),
+            "repair and restart the server with these steps, because it never retries the write",
+            "explain write-error",
         ),
     ]
 }
 
 fn for_stopped_replicas() -> Vec<Advice> {
-    vec![
-        run_metawatch("list the streams, with the error of each server", "impact"),
-        instruct(
-            "consumers whose leader is on one of those servers may have stopped delivering. If so, make them \
-             step down, as `metawatch explain META_107` shows",
-        ),
-        instruct(
-            "free space on the disks of those servers, or repair them. Do not delete files inside a store \
-             directory",
-        ),
-        instruct(
-            "then restart those servers, one at a time, because a replica stays stopped even after you free \
-             space. That empties their R1 memory streams",
-        ),
-    ]
+    let impact = run_metawatch("list the streams, with the error of each server", "impact");
+    let urgency = instruct(
+        "do not wait: consumers whose leader is on that server may have stopped delivering, and a write error \
+         on a second server does not page again",
+    );
+    [vec![impact], for_write_error("a server"), vec![urgency]].concat()
 }
 
 fn for_lost_routes(name: &str) -> Vec<Advice> {
@@ -177,8 +165,8 @@ fn for_lost_routes(name: &str) -> Vec<Advice> {
 fn for_lost_contact(name: &str) -> Vec<Advice> {
     vec![
         instruct(format!(
-            "look for \"Critical write error\" in the log of {name}. If you find it, repair the disk and \
-             restart the server"
+            "look for \"Critical write error\" in the log of {name}. If you find it, see \
+             `metawatch explain write-error`"
         )),
         instruct(format!("if not, check the network between {name} and the leader")),
         raft(),

@@ -75,6 +75,7 @@ fn write_error_on_follower_pages_until_its_server_is_back() {
     let events = watcher.run(40);
     assert!(headlines(&events)[0].starts_with("META_107 firing critical c: APP/R3 degraded"));
     assert!(events[0]["advice"].to_string().contains("may have stopped delivering"));
+    assert!(events[0]["advice"].to_string().contains("metawatch explain write-error"));
     assert!(watcher.impact().text().contains("Consumers whose leader is on s2 may have stopped"));
     watcher.cluster.dead.insert(2);
     assert!(watcher.run(30).iter().all(|event| event["check"] == "META_001"));

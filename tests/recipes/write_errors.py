@@ -1,0 +1,201 @@
+"""The procedures `write-error` and `several-disks`, for servers that cannot write."""
+
+import asyncio
+import json
+import re
+import resource
+from functools import partial
+
+from disks import Disk
+from recipes import ALL, SNAPSHOT_WAIT, Operator, Recipe
+from servers import Failed, until
+
+FILE_STREAMS = tuple((kind, "file", count) for kind in ("LIMITS", "QUEUE", "KV", "SWITCHED") for count in (1, 3))
+# No restart keeps an R1 memory stream, and the recipe `crashed` covers interest streams with memory storage.
+STREAMS = (*FILE_STREAMS, *((kind, "memory", 3) for kind in ("LIMITS", "QUEUE", "KV")))
+ASK = "metawatch ok-to-stop {} --keep-messages"
+LIST_MEMORY_STREAMS = """
+nats server request jetstream --accounts --streams --config |
+  jq -r '.data.account_details[]?.stream_detail[]? |
+    select(.config.storage == "memory").name' | sort -u
+"""
+IGNORE_BLOCKING = r"""
+jq -r '.blocking[] | "--ignore=\(.account)/\(.stream)"' answer.json |
+  sort -u | xargs -d '\n' """
+
+
+async def meta_leader(operator: Operator) -> str:
+    return (await operator.servers.run("metawatch view --format json 2>/dev/null | jq -r '.groups[0].leader'")).strip()
+
+
+async def prepare(operator: Operator) -> None:
+    """Replicates the memory consumers, and waits until the meta log is idle and only new messages are unsynced."""
+
+    # A broken leader is the harder case.
+    async def s3_leads() -> bool:
+        await operator.servers.attempt("timeout 20 nats server cluster step-down --host s3 --force")
+        return await meta_leader(operator) == "s3"
+
+    for stream in operator.streams():
+        if stream.storage == "memory" and "single" in stream.consumer_configs:
+            await operator.raise_consumers(stream.name)
+            stream.consumer_configs["single"]["num_replicas"] = 3
+    await until("s3 is the meta leader", s3_leads)
+    await operator.let_lead("s3", "stream", "LIMITS_file_3")
+    await asyncio.sleep(SNAPSHOT_WAIT)
+    await operator.servers.run("sync --file-system s2 s3")
+    await operator.application.writes_again()
+
+
+async def wait_for_page(operator: Operator) -> None:
+    async def is_paged() -> bool:
+        alerts = json.loads(await operator.servers.run("nats request metawatch.alerts '' --raw"))["alerts"]
+        return any(alert["severity"] == "critical" for alert in alerts)
+
+    await until("a critical alert fires", is_paged)
+
+
+async def save(operator: Operator, server: str, backup: str) -> None:
+    await operator.servers.run(f"mkdir {backup} && touch {backup}/began && cp -a {server}/jetstream {backup}")
+
+
+async def fail_and_save(operator: Operator, broken: tuple[str, ...], writes_meta_log: bool = False) -> None:
+    await prepare(operator)
+    for server in broken:
+        Disk(operator.servers.store(server)).fail()
+    if writes_meta_log:
+        await operator.application.ask("CONSUMER.CREATE.LIMITS_file_3", {"stream_name": "LIMITS_file_3", "config": {}})
+    await wait_for_page(operator)
+    for server in broken:
+        await save(operator, server, f"{server}-saved")
+
+
+async def repair(operator: Operator, server: str, restored: tuple[str, ...] = ("jetstream",)) -> None:
+    """Stops the server, repairs its disk, puts these directories back, and starts it."""
+    servers, backup = operator.servers, f"{server}-saved"
+    await servers.stop(server)
+    if await servers.run(f"find {server}/jetstream -newer {backup}/began"):
+        raise Failed(f"{server} has written to a read-only disk")
+    await asyncio.to_thread(Disk(servers.store(server)).repair)
+    await servers.run(f"mkdir {backup}/repaired")
+    for path in restored:
+        await servers.run(f"mv {server}/{path} {backup}/repaired && cp -a {backup}/{path} {server}/{path}")
+    await servers.start(server)
+
+
+async def one_read_only_disk(operator: Operator, restores_only_r1: bool = False) -> None:
+    await fail_and_save(operator, ("s3",))
+    await operator.gate("s3 --keep-messages")
+    r1_streams = tuple(f"jetstream/APP/streams/{stream.name}" for stream in operator.streams(replicas=1))
+    await repair(operator, "s3", r1_streams if restores_only_r1 else ("jetstream",))
+    await operator.gate("--any")
+
+
+async def restore_after_the_start(operator: Operator) -> None:
+    """On Kubernetes, the server starts before anyone can put the copy back."""
+    servers, r1_streams = operator.servers, operator.streams(replicas=1)
+    await fail_and_save(operator, ("s3",))
+    for stream in r1_streams:
+        stream.is_paused = True
+    await operator.gate("s3 --keep-messages")
+    await repair(operator, "s3", restored=())
+    await operator.gate("--any")
+    await servers.run("cp -a s3-saved standalone")
+    url, missing = await servers.start_alone("standalone"), 0
+    for stream in r1_streams:
+        await servers.insist(f"nats --server {url} stream info {stream.name}")
+        saved = json.loads(await servers.run(f"nats --server {url} stream info {stream.name} --json", "app"))["state"]
+        live = (await operator.application.insist(f"STREAM.INFO.{stream.name}"))["state"]
+        if live["last_seq"] < saved["last_seq"]:
+            missing += saved["last_seq"] - live["last_seq"]
+            await servers.run(
+                f"nats --server {url} stream backup {stream.name} {stream.name} && "
+                f"nats stream rm {stream.name} --force && nats stream restore {stream.name}",
+                "app",
+            )
+        stream.is_paused = False
+    await servers.stop("standalone")
+    operator.notes.append(f"{missing} messages were only in the copy")
+
+
+async def may_stop(operator: Operator, server: str) -> bool:
+    """Asks `ok-to-stop`, and ignores file streams that only lack a quorum."""
+    servers, ask = operator.servers, ASK.format(server)
+    if (await servers.attempt(f"{ask} --format json > answer.json"))[0]:
+        return True
+    reasons = await servers.run("jq -r '.summary, .blocking[].because[]' answer.json | sort -u")
+    blocking = (await servers.run("jq -r '.blocking[].stream' answer.json | sort -u")).split()
+    in_memory = (await servers.run(LIST_MEMORY_STREAMS)).split()
+    if set(in_memory) != {stream.name for stream in operator.streams() if stream.storage == "memory"}:
+        raise Failed(f"wrong list of memory streams: {in_memory}")
+    if "is missing" in reasons:
+        raise Failed(reasons)
+    if "would lose" in reasons or set(blocking) & set(in_memory):
+        return False
+    is_allowed, _ = await servers.attempt(IGNORE_BLOCKING + ask)
+    if is_allowed:
+        operator.notes.append(f"{server} stopped with {len(blocking)} streams ignored")
+    return is_allowed
+
+
+async def choose(operator: Operator, broken: list[str], has_last_resort: bool = False) -> str:
+    leader = await meta_leader(operator)
+    broken = sorted(broken, key=lambda server: server == leader)
+    for _ in range(6):
+        for server in broken:
+            if await may_stop(operator, server):
+                return server
+        await asyncio.sleep(10)
+    refusal = json.loads((operator.servers.folder / "answer.json").read_text())["summary"]
+    if not has_last_resort:
+        raise Failed(refusal)
+    operator.notes.append(f"last resort after: {refusal}")
+    return broken[0]
+
+
+async def wait_for_catch_up(operator: Operator) -> None:
+    """With another server still broken, the command can only time out."""
+    await operator.servers.attempt("metawatch ok-to-stop --any --wait 1m")
+
+
+async def two_read_only_disks(operator: Operator, writes_meta_log: bool = False) -> None:
+    broken = ["s3", "s2"]
+    await fail_and_save(operator, tuple(broken), writes_meta_log)
+    has_memory_streams = any(stream.storage == "memory" for stream in operator.streams())
+    while broken:
+        server = await choose(operator, broken, has_last_resort=writes_meta_log or has_memory_streams)
+        await repair(operator, server)
+        await wait_for_catch_up(operator)
+        broken.remove(server)
+    await operator.gate("--any")
+
+
+async def all_writes_fail_briefly(operator: Operator) -> None:
+    servers = operator.servers
+    await prepare(operator)
+    for limit in (0, resource.RLIM_INFINITY):
+        for server in ALL:
+            resource.prlimit(servers.processes[server].pid, resource.RLIMIT_FSIZE, (limit, resource.RLIM_INFINITY))
+        await asyncio.sleep(2)
+    await wait_for_page(operator)
+    for _ in ALL:
+        _, impact = await servers.attempt("metawatch impact")
+        if broken := sorted(set(re.findall(r"(s\d) (?:cannot write|has stopped its Raft)", impact))):
+            server = await choose(operator, broken)
+            await servers.stop(server)
+            await servers.start(server)
+            await wait_for_catch_up(operator)
+    await operator.gate("--any")
+
+
+WRITE_ERROR_RECIPES = {
+    "read-only": Recipe(one_read_only_disk, streams=STREAMS, disks=("s3",)),
+    "read-only-r1": Recipe(partial(one_read_only_disk, restores_only_r1=True), streams=STREAMS, disks=("s3",)),
+    "read-only-late": Recipe(restore_after_the_start, streams=STREAMS, disks=("s3",)),
+    "two-read-only": Recipe(two_read_only_disks, streams=FILE_STREAMS, disks=("s2", "s3")),
+    "two-read-only-memory": Recipe(two_read_only_disks, streams=STREAMS, disks=("s2", "s3")),
+    "two-read-only-meta": Recipe(
+        partial(two_read_only_disks, writes_meta_log=True), streams=STREAMS, disks=("s2", "s3")
+    ),
+    "failed-writes": Recipe(all_writes_fail_briefly, streams=STREAMS),
+}
