@@ -91,7 +91,7 @@ pub enum Reason {
     Suspected,
     /// The servers reported the fault themselves.
     Reported,
-    /// Two independent pieces of evidence confirmed the fault.
+    /// Two independent pieces of evidence confirmed the fault, or the peer is stuck.
     Observed,
     /// The alert is still open, and more is known about it.
     Updated,

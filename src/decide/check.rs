@@ -210,7 +210,7 @@ impl fmt::Display for Verdict {
 pub enum Grounds {
     /// The servers report the fault themselves.
     Reported,
-    /// Two independent pieces of evidence confirm the fault.
+    /// Two independent pieces of evidence confirm the fault, or the peer is stuck.
     #[serde(other)]
     Observed,
 }
@@ -441,7 +441,8 @@ pub fn unhealthy_groups<'a>(view: &'a ClusterView, findings: &[Finding]) -> Vec<
 pub struct Impact {
     /// How many peers are online; `None` if there is no complete peer list to count them from.
     pub online: Option<u64>,
-    /// How many more peers may fail before the quorum is lost: 0 means none, negative that it is lost.
+    /// How many more peers may fail before the quorum is lost: 0 means none, negative that it is lost or
+    /// depends on stuck peers.
     pub failures_left: Option<i64>,
     /// The last known number of online peers, if this epoch doesn't show the current number.
     pub last_online: Option<u64>,

@@ -115,7 +115,7 @@ pub struct GroupStatus {
     pub quorum: Option<u64>,
     /// How many peers are online.
     pub online: Option<u64>,
-    /// How many more peers may fail before quorum is lost; negative if it is lost.
+    /// How many more peers may fail before quorum is lost; negative if it is lost or depends on stuck peers.
     pub failures_left: Option<i64>,
     /// How many peers responded with JetStream enabled.
     pub answering: u64,

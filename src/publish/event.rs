@@ -116,7 +116,7 @@ pub struct AlertEvent {
     pub peer: Option<EventPeer>,
     /// The meta group.
     pub group: EventGroup,
-    /// Why the alert fired: either the servers report the fault, or two independent signals agree.
+    /// Why the alert fired: the servers report the fault, two independent signals agree, or the peer is stuck.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub basis: Option<Grounds>,
     /// What the servers report about the peer; absent for alerts about a whole group, and for checks that use
@@ -188,7 +188,7 @@ pub struct EventGroup {
     /// How many peers are online; absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub online: Option<u64>,
-    /// How many more peers can fail before the quorum is lost; negative if it is lost.
+    /// How many more peers can fail before the quorum is lost; negative if it is lost or depends on stuck peers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failures_left: Option<i64>,
     /// How many peers responded with JetStream enabled.

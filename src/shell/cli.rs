@@ -75,7 +75,7 @@ pub enum ColorWhen {
 /// Which evidence may call a peer offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum BasisWord {
-    /// The meta leader marks the peer offline, or two independent signals agree.
+    /// The meta leader marks the peer offline, two independent signals agree, or the peer is stuck.
     Observed,
     /// The meta leader marks the peer offline. Any other evidence is only a warning.
     Reported,

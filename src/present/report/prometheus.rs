@@ -100,7 +100,8 @@ pub(crate) fn of_groups(page: &mut Exposition, groups: &[&GroupNumbers]) {
         }),
         (
             "metawatch_meta_failures_left",
-            "How many more peers can fail before the JetStream API goes down. Negative if quorum is lost.",
+            "How many more peers can fail before the JetStream API goes down. Negative if quorum is lost \
+             or depends on stuck peers.",
             |group| number(group.numbers.failures_left),
         ),
         ("metawatch_meta_answering", "Peers that responded.", |group| number(group.numbers.answering)),

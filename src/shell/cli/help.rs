@@ -122,8 +122,8 @@ Exit codes:
   0  OK        every peer of every meta group is confirmed to be online
   1  WARNING   a peer may be offline, but only one signal indicates it, or
                another check warns (see --checks)
-  2  CRITICAL  a peer is offline, the quorum is lost, there are two leaders, or
-               the storage is nearly full
+  2  CRITICAL  a peer is offline, the quorum is lost, there are two leaders, a
+               stream has a write error, or the storage is nearly full
   3  UNKNOWN   no access, no reply, not enough evidence (such as during an
                election), or an invalid command line
 
