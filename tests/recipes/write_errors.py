@@ -179,8 +179,8 @@ async def all_writes_fail_briefly(operator: Operator) -> None:
         await asyncio.sleep(2)
     await wait_for_page(operator)
     for _ in ALL:
-        _, impact = await servers.attempt("metawatch impact")
-        if broken := sorted(set(re.findall(r"(s\d) (?:cannot write|has stopped its Raft)", impact))):
+        _, reports = await servers.attempt("metawatch impact; metawatch ok-to-stop --any")
+        if broken := sorted(set(re.findall(r"(s\d) (?:cannot write|has stopped its Raft)", reports))):
             server = await choose(operator, broken)
             await servers.stop(server)
             await servers.start(server)
