@@ -198,9 +198,12 @@ async fn repair(fault: Fault, faulty: &[String], leader: &str, system: &mut Syst
     let server = &faulty[0];
     match fault {
         Fault::Frozen(_) => faulty.iter().try_for_each(|server| system.set_frozen(server, false)),
-        Fault::ReadOnly | Fault::NoDescriptors => {
+        Fault::NoDescriptors => {
             system.cluster.stop(server).await?;
-            system.disk(server).mount_again()?;
+            system.cluster.boot(server)
+        }
+        Fault::ReadOnly => {
+            system.stop_and_repair_disk(server).await?;
             system.cluster.boot(server)
         }
         Fault::CrashWithLateLeader => {

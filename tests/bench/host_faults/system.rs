@@ -67,6 +67,17 @@ impl System {
         }
     }
 
+    /// Saves the store and puts it back, because unmounting a read-only disk discards whatever wasn't synced.
+    pub(super) async fn stop_and_repair_disk(&mut self, server: &str) -> io::Result<()> {
+        let (store, backup) = (self.disk(server).dir().join("jetstream"), tempfile::tempdir()?);
+        let copy = backup.path().join("jetstream");
+        succeeds(Command::new("cp").arg("-a").args([&store, &copy]))?;
+        self.cluster.stop(server).await?;
+        self.disk(server).mount_again()?;
+        fs::remove_dir_all(&store)?;
+        succeeds(Command::new("cp").arg("-a").args([&copy, &store]))
+    }
+
     /// Sets the soft limit on a server's file descriptors. Those that are already open keep working.
     pub(super) fn limit_descriptors(&mut self, server: &str, limit: u32) -> io::Result<()> {
         let pid = self.cluster.pid(server)?;
