@@ -83,12 +83,37 @@ async def repair(operator: Operator, server: str, restored: tuple[str, ...] = ("
     await servers.start(server)
 
 
+async def rebuild(operator: Operator, server: str, stream: str, complete: str) -> None:
+    async with operator.protecting_interest_streams(), operator.protecting_consumers():
+        await operator.let_lead(complete, "stream", stream)
+        await operator.gate(f"{server} --keep-messages")
+        await operator.servers.stop(server)
+        await operator.servers.run(f"mv {server}/jetstream/APP/streams/{stream} {server}-{stream}")
+        await operator.servers.start(server)
+        await wait_for_catch_up(operator)
+    operator.notes.append(f"{stream} was rebuilt on {server}")
+
+
+async def finish(operator: Operator) -> None:
+    """Rebuilds any replica with a gap. On 2.12.8, a replica can skip the message that it failed to store."""
+    _, answer = await operator.servers.attempt("metawatch ok-to-stop --any --wait 1m --format json 2>/dev/null")
+    gaps = {
+        (entry["stream"], reason.split()[0])
+        for entry in json.loads(answer)["blocking"]
+        for reason in entry["because"]
+        if " is missing " in reason
+    }
+    for stream, server in sorted(gaps):
+        await rebuild(operator, server, stream, next(other for other in ALL if (stream, other) not in gaps))
+    await operator.gate("--any")
+
+
 async def one_read_only_disk(operator: Operator, restores_only_r1: bool = False) -> None:
     await fail_and_save(operator, ("s3",))
     await operator.gate("s3 --keep-messages")
     r1_streams = tuple(f"jetstream/APP/streams/{stream.name}" for stream in operator.streams(replicas=1))
     await repair(operator, "s3", r1_streams if restores_only_r1 else ("jetstream",))
-    await operator.gate("--any")
+    await finish(operator)
 
 
 async def restore_after_the_start(operator: Operator) -> None:
@@ -99,7 +124,7 @@ async def restore_after_the_start(operator: Operator) -> None:
         stream.is_paused = True
     await operator.gate("s3 --keep-messages")
     await repair(operator, "s3", restored=())
-    await operator.gate("--any")
+    await finish(operator)
     await servers.run("cp -a s3-saved standalone")
     url, missing = await servers.start_alone("standalone"), 0
     for stream in r1_streams:
@@ -167,7 +192,7 @@ async def two_read_only_disks(operator: Operator, writes_meta_log: bool = False)
         await repair(operator, server)
         await wait_for_catch_up(operator)
         broken.remove(server)
-    await operator.gate("--any")
+    await finish(operator)
 
 
 async def all_writes_fail_briefly(operator: Operator) -> None:
@@ -185,7 +210,7 @@ async def all_writes_fail_briefly(operator: Operator) -> None:
             await servers.stop(server)
             await servers.start(server)
             await wait_for_catch_up(operator)
-    await operator.gate("--any")
+    await finish(operator)
 
 
 WRITE_ERROR_RECIPES = {
