@@ -15,6 +15,7 @@ from kubelet import is_ready
 from plane import until
 
 CHART = os.environ.get("METAWATCH_NATS_CHART")
+COMPONENT = "app.kubernetes.io/component"
 SERVERS = ["nats-0", "nats-1", "nats-2"]
 STREAMS = {"FILE": "file", "MEMORY": "memory"}
 # The application writes five of these a second to each stream. A slow route carries a quarter of that.
@@ -187,7 +188,7 @@ class Site:
 
     def pods(self, component="nats"):
         own = (pod for pod in self.kubelet.pods.values() if pod["metadata"]["namespace"] == self.name)
-        fit = (pod for pod in own if pod["metadata"]["labels"].get("app.kubernetes.io/component") == component)
+        fit = (pod for pod in own if pod["metadata"].get("labels", {}).get(COMPONENT) == component)
         return {pod["metadata"]["name"]: pod for pod in fit}
 
     def uids(self):

@@ -18,6 +18,7 @@ from cluster import SERVERS, Site
 from kubelet import Kubelet, is_ready
 from plane import Plane, until
 from policy import Policy
+from restore import restore_a_store
 
 FAULTS = ("cut off", "lagging", "crashing")
 # A fault begins this long before the rollout or the drain, and ends this long after their start.
@@ -192,6 +193,7 @@ async def everything(kubelet, options):
         cure_by_hand,
         retry_after_backoff,
         scale_to_zero,
+        restore_a_store,
     )
     attempts = [attempt(promise.__name__.replace("_", "-"), promise) for promise in promises]
     faults = [FAULTS[number % len(FAULTS)] for number in range(options.rounds)] + [None] * (options.rounds // 3)

@@ -69,7 +69,7 @@ class Pod:
             await self.report(False)
             if self.name not in self.site.crashing:
                 server = self.is_server and self.site.server_command(self.name)
-                words = server or [os.environ["METAWATCH"], *self.container["args"]]
+                words = server or self.container.get("command") or [os.environ["METAWATCH"], *self.container["args"]]
                 self.process = await spawn(words, self.log, self.variables())
                 self.site.processes[self.name] = self.process
                 probing = asyncio.create_task(self.probe())
@@ -91,7 +91,7 @@ class Pod:
 
     async def probe(self):
         began, startup = time.monotonic(), self.container.get("startupProbe")
-        readiness = self.container["readinessProbe"]
+        readiness = self.container.get("readinessProbe", {})
         if not self.is_server and "exec" not in readiness:
             return await self.report(True)
         if startup:

@@ -43,7 +43,7 @@ async def prepare(operator: Operator) -> None:
     await until("s3 is the meta leader", s3_leads)
     await operator.let_lead("s3", "stream", "LIMITS_file_3")
     await asyncio.sleep(SNAPSHOT_WAIT)
-    await operator.servers.run("sync --file-system s2 s3")
+    await operator.servers.run("sync --file-system s1 s2 s3")
     await operator.application.writes_again()
 
 
@@ -183,9 +183,11 @@ async def wait_for_catch_up(operator: Operator) -> None:
     await operator.servers.attempt("metawatch ok-to-stop --any --wait 1m")
 
 
-async def two_read_only_disks(operator: Operator, writes_meta_log: bool = False) -> None:
-    broken = ["s3", "s2"]
-    await fail_and_save(operator, tuple(broken), writes_meta_log)
+async def several_read_only_disks(
+    operator: Operator, disks: tuple[str, ...] = ("s3", "s2"), writes_meta_log: bool = False
+) -> None:
+    broken = list(disks)
+    await fail_and_save(operator, disks, writes_meta_log)
     has_memory_streams = any(stream.storage == "memory" for stream in operator.streams())
     while broken:
         server = await choose(operator, broken, has_last_resort=writes_meta_log or has_memory_streams)
@@ -217,10 +219,11 @@ WRITE_ERROR_RECIPES = {
     "read-only": Recipe(one_read_only_disk, streams=STREAMS, disks=("s3",)),
     "read-only-r1": Recipe(partial(one_read_only_disk, restores_only_r1=True), streams=STREAMS, disks=("s3",)),
     "read-only-late": Recipe(restore_after_the_start, streams=STREAMS, disks=("s3",)),
-    "two-read-only": Recipe(two_read_only_disks, streams=FILE_STREAMS, disks=("s2", "s3")),
-    "two-read-only-memory": Recipe(two_read_only_disks, streams=STREAMS, disks=("s2", "s3")),
+    "two-read-only": Recipe(several_read_only_disks, streams=FILE_STREAMS, disks=("s2", "s3")),
+    "two-read-only-memory": Recipe(several_read_only_disks, streams=STREAMS, disks=("s2", "s3")),
     "two-read-only-meta": Recipe(
-        partial(two_read_only_disks, writes_meta_log=True), streams=STREAMS, disks=("s2", "s3")
+        partial(several_read_only_disks, writes_meta_log=True), streams=STREAMS, disks=("s2", "s3")
     ),
+    "three-read-only": Recipe(partial(several_read_only_disks, disks=ALL), streams=FILE_STREAMS, disks=ALL),
     "failed-writes": Recipe(all_writes_fail_briefly, streams=STREAMS),
 }
