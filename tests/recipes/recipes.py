@@ -54,17 +54,21 @@ class Operator:
         names = {entry["stream"] for entry in json.loads(answer)[key]}
         return [stream for stream in self.streams() if stream.name in names]
 
-    async def removed(self, stream: Stream) -> dict[str, int]:
-        """Returns how many messages each replica has removed. Unlike its count, new messages do not change that."""
+    async def replica_states(self, name: str) -> dict[str, dict[str, int]]:
         count = len(self.servers.processes.keys() & self.servers.ports.keys())
         ask = f"""nats request '$SYS.REQ.SERVER.PING.JSZ' '{{"streams":true}}' --raw --replies {count}"""
         return {
-            reply["server"]["name"]: replica["state"]["last_seq"] - replica["state"]["messages"]
+            reply["server"]["name"]: replica["state"]
             for reply in map(json.loads, filter(None, (await self.servers.run(ask)).splitlines()))
             for account in reply["data"].get("account_details", [])
             for replica in account.get("stream_detail", [])
-            if replica["name"] == stream.name
+            if replica["name"] == name
         }
+
+    async def removed(self, stream: Stream) -> dict[str, int]:
+        """Returns how many messages each replica has removed. Unlike its count, new messages do not change that."""
+        states = await self.replica_states(stream.name)
+        return {server: state["last_seq"] - state["messages"] for server, state in states.items()}
 
     async def fullest(self, stream: Stream) -> str:
         removed = await self.removed(stream)
@@ -226,9 +230,16 @@ class Operator:
                 await self.servers.attempt(f"nats stream cluster step-down {name}", "app")
             return leader not in (None, "s3")
 
+        async def has_caught_up() -> bool:
+            return sum(state["last_seq"] >= last_seq for state in (await self.replica_states(name)).values()) == 3
+
         await self.edit_one(name, "--replicas 3")
         await self.raise_consumers(name)
         await self.gate("s3")
+        if f"APP/{name}" in self.unprotected():
+            # The gate has ignored this stream, and each step-down would interrupt its catch-up.
+            last_seq = (await self.application.insist(f"STREAM.INFO.{name}"))["state"]["last_seq"]
+            await until(f"the new replicas of {name} have caught up", has_caught_up)
         await until(f"another server leads {name}", has_another_leader)
         await self.edit_one(name, "--replicas 1")
 
