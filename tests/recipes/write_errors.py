@@ -133,11 +133,9 @@ async def restore_after_the_start(operator: Operator) -> None:
         live = (await operator.application.insist(f"STREAM.INFO.{stream.name}"))["state"]
         if live["last_seq"] < saved["last_seq"]:
             missing += saved["last_seq"] - live["last_seq"]
-            await servers.run(
-                f"nats --server {url} stream backup {stream.name} {stream.name} && "
-                f"nats stream rm {stream.name} --force && nats stream restore {stream.name}",
-                "app",
-            )
+            await servers.run(f"nats --server {url} stream backup {stream.name} {stream.name}", "app")
+            # On a loaded 2.12.8 cluster, a restore can fail with "no responders" and leave the stream's name in use.
+            await servers.insist(f"nats stream rm {stream.name} --force; nats stream restore {stream.name}", "app")
         stream.is_paused = False
     await servers.stop("standalone")
     operator.notes.append(f"{missing} messages were only in the copy")
