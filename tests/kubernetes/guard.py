@@ -18,7 +18,7 @@ from cluster import SERVERS, Site
 from kubelet import Kubelet, is_ready
 from plane import Plane, until
 from policy import Policy
-from restore import restore_a_store
+from restore import copy_a_stopped_store, restore_a_store
 
 FAULTS = ("cut off", "lagging", "crashing")
 # A fault begins this long before the rollout or the drain, and ends this long after their start.
@@ -194,6 +194,7 @@ async def everything(kubelet, options):
         retry_after_backoff,
         scale_to_zero,
         restore_a_store,
+        copy_a_stopped_store,
     )
     attempts = [attempt(promise.__name__.replace("_", "-"), promise) for promise in promises]
     faults = [FAULTS[number % len(FAULTS)] for number in range(options.rounds)] + [None] * (options.rounds // 3)

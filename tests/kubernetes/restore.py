@@ -1,6 +1,7 @@
-"""The procedure `pod-restore`, with the commands from the manual. The recipe `three-read-only` has the broken disks."""
+"""The `kubectl` commands of the procedures `pod-restore` and `meta-log`. The recipes have the broken disks."""
 
 import asyncio
+import functools
 import pathlib
 import re
 import shutil
@@ -27,14 +28,47 @@ kubectl() {
 """
 
 
+def commands_of(topic):
+    procedure = MANUAL.read_text().split(f"\n## {topic}:")[1].split("\n## ")[0]
+    return [block for block in re.findall(r"```sh\n(.*?)```", procedure, re.DOTALL) if "kubectl" in block]
+
+
+async def run_on(site, commands):
+    commands = commands.replace("s3", SERVER).replace("NAMESPACE", site.name).replace("CLAIM", site.name)
+    await site.plane.run("bash", "-c", KUBECTL + commands, "bash", site.name, site.folder / SERVER)
+
+
+async def create_claim(site):
+    """No volume controller is running, so the claim is created already bound."""
+    modes, size = {"accessModes": ["ReadWriteOnce"]}, {"storage": "1Gi"}
+    metadata = {"name": site.name, "annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
+    volume = modes | {"capacity": size, "hostPath": {"path": str(site.folder / SERVER)}}
+    claim = modes | {"resources": {"requests": size}, "volumeName": site.name}
+    for path, spec in (("persistentvolumes", volume), (f"namespaces/{site.name}/persistentvolumeclaims", claim)):
+        await site.plane.api("POST", f"/api/v1/{path}", {"metadata": metadata, "spec": spec})
+
+
+async def copy_a_stopped_store(site):
+    """All servers stop despite the guard, and a store is copied and moved aside without them."""
+    stop, mount, copy, move = commands_of("meta-log")
+    volume = site.folder / SERVER
+    await create_claim(site)
+    await site.install_guard()
+    await run_on(site, stop)
+    await until("no server", lambda: not site.pods())
+    saved = files(volume / "jetstream")
+    await run_on(site, mount)
+    await run_on(site, f"mkdir copies && cd copies && {copy}")
+    await run_on(site, move)
+    [moved] = volume.iterdir()
+    assert moved.name != "jetstream" and saved
+    assert files(site.folder / "copies" / SERVER / "jetstream") == files(moved) == saved
+
+
 async def restore_a_store(site):
     """The server stays stopped until its store is back, and no other server restarts."""
-
-    async def run(commands):
-        await site.plane.run("bash", "-c", KUBECTL + commands.replace("s3", SERVER), "bash", site.name, volume)
-
-    procedure = MANUAL.read_text().split("\n## pod-restore:")[1].split("\n## ")[0]
-    _, copy, stop, mount, put_back, start = re.findall(r"```sh\n(.*?)```", procedure, re.DOTALL)
+    run = functools.partial(run_on, site)
+    _, copy, stop, mount, put_back, start = commands_of("pod-restore")
     volume = site.folder / SERVER
     await site.install_guard()
     await site.reconnect_without(SERVER)
@@ -61,4 +95,4 @@ async def restore_a_store(site):
 
 
 def files(directory):
-    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+    return {path.relative_to(directory): path.read_bytes() for path in directory.rglob("*") if path.is_file()}

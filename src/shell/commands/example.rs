@@ -49,6 +49,7 @@ const EXAMPLES: &[Example] = examples! {
         "stream-history.json": "a stream that keeps every alert event",
         "stream-last.json": "a stream with the last state of each alert",
         "rolling-restart.sh": "a rolling restart that waits for ok-to-stop",
+        "restore-streams.sh": "restores streams after the meta log was deleted",
         "Containerfile": "a container image for metawatch",
         "kubernetes/nats-values.yaml": "sidecars for the NATS Helm chart",
         "kubernetes/deployment.yaml": "a Deployment of two watchers",

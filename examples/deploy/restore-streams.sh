@@ -1,0 +1,192 @@
+#!/usr/bin/env bash
+# Restores one account's file streams and their consumers from copies of the servers' stores, after the meta log was
+# deleted. Read `metawatch explain meta-log` first, which says when to run it.
+#
+#   restore-streams.sh ACCOUNT COPY...
+#   restore-streams.sh '$G' s1 s2 s3
+#
+# ACCOUNT is the account's name, or its public key in operator mode. Each COPY contains one server's `jetstream`
+# directory. Connect as a user in that account, with the nats context or variables such as NATS_URL and NATS_CREDS.
+#
+# Requires nats, nats-server in your servers' version, curl, jq, GNU tar and s2c:
+#
+#   go install github.com/klauspost/compress/s2/cmd/s2c@v1.18.0
+#
+#   WORK=restore-work     directory for progress and temporary files, which needs as much space as the largest copy
+#   ROUTE=127.0.0.1:6333  an unused address, for a temporary server
+#
+# The script only reads the copies, and never deletes a stream. If you run it again, it skips what it has restored.
+# It cannot read encrypted stores. It exits with 1 if a stream was not restored, and with 3 if it cannot begin.
+set -euo pipefail
+shopt -s nullglob
+umask 077
+
+fail() {
+  echo "$0: $1" >&2
+  exit 3
+}
+
+[ $# -ge 2 ] || fail "usage: $0 ACCOUNT COPY..."
+account=$1
+copies=("${@:2}")
+work=$(realpath -m -- "${WORK:-restore-work}")
+route=${ROUTE:-127.0.0.1:6333}
+restored=$work/$account.restored
+
+check_input() {
+  local tool copy stream actual found=''
+  for tool in nats nats-server curl jq tar s2c; do
+    command -v "$tool" >/dev/null || fail "$tool is not installed"
+  done
+  for copy in "${copies[@]}"; do
+    [ -d "$copy/jetstream" ] || fail "$copy has no jetstream directory"
+    [[ $work/ != "$(realpath -- "$copy")"/* ]] || fail "set WORK to a directory outside $copy"
+    # An unreadable directory would look like one without streams.
+    find "$copy/jetstream" >/dev/null || fail "cannot read all of $copy"
+    for stream in "$copy/jetstream/$account/streams"/*/; do
+      [ ! -e "$stream/meta.key" ] || fail "$copy is encrypted"
+      found=1
+    done
+  done
+  [ -n "$found" ] || fail "no copy has a stream of the account $account"
+  nats stream ls --names >/dev/null || fail "cannot list the streams in the cluster"
+  # A restricted user may not be allowed to ask for its account.
+  actual=$(nats request --raw "\$SYS.REQ.USER.INFO" '' 2>/dev/null | jq -r '.data.account // empty') || true
+  [ "${actual:-$account}" = "$account" ] || fail "you are connected to the account $actual instead of $account"
+}
+
+stop_server() {
+  [ -n "$server" ] || return 0
+  kill "$server" 2>/dev/null || true
+  wait "$server" || true
+  server=''
+}
+
+# Prints the last sequence, the message count and the directory of each stream in a copy. File sizes and dates don't
+# show which replica is the newest, so a server loads a scratch copy. It has a `cluster` block because a standalone
+# server refuses replicated streams, and it keeps them because it can never elect a meta leader.
+list_replicas() {
+  local streams=$1/jetstream/$account/streams ports stream
+  [ -d "$streams" ] || return 0
+  mkdir -p "$scratch/server/jetstream/\$G"
+  cp -RL -- "$streams" "$scratch/server/jetstream/\$G" || fail "cannot copy $streams"
+  chmod -R u+w "$scratch/server"
+  cat >"$scratch/server/nats.conf" <<EOF
+server_name: reader
+listen: "127.0.0.1:-1"
+http: "127.0.0.1:-1"
+ports_file_dir: "."
+jetstream { store_dir: ".", max_file_store: 1000T }
+cluster { name: reader, listen: "$route", routes: ["nats://$route"] }
+EOF
+  (cd "$scratch/server" && exec nats-server -c nats.conf) >"$work/server.log" 2>&1 &
+  server=$!
+  # The server writes this file once it has loaded the streams.
+  until ports=("$scratch/server"/*.ports) && [ -s "${ports[0]:-}" ]; do
+    kill -0 "$server" 2>/dev/null || fail "the temporary server has exited. See $work/server.log"
+    sleep 1
+  done
+  curl -fsS --noproxy '*' "$(jq -r '.monitoring[0]' "${ports[0]}")/jsz?streams=1" |
+    jq -r --arg streams "$streams" \
+      '.account_details[]?.stream_detail[]? | "\(.state.last_seq) \(.state.messages) \($streams)/\(.name)"' ||
+    fail "the temporary server did not list the streams of $1"
+  stop_server
+  rm -r "$scratch/server"
+  # A stream that no server could load must not be left out silently.
+  for stream in "$streams"/*/; do
+    echo "-1 0 ${stream%/}"
+  done
+}
+
+# Prints a stream's last sequence in the cluster, and fails if the stream isn't available.
+last_sequence() {
+  nats stream info --json --no-select -- "$1" 2>/dev/null | jq -r .state.last_seq
+}
+
+# Packs a stream's directory like `nats stream backup`, and restores it.
+upload() {
+  local config
+  # A new replica of an interest stream drops messages until it has the consumers. jq could round large limits.
+  config=$(sed 's/"retention":"interest"/"retention":"limits"/' "$1/meta.inf") || return
+  printf '{"config": %s}\n' "$config" >"$scratch/backup.json" || return
+  # The servers accept only regular files, and 2.12 rejects any padding or index after the end of the archive.
+  (cd "$1" && find . -type f | tar --create --blocking-factor 1 --hard-dereference --files-from -) |
+    s2c -q -index=false - >"$scratch/stream.tar.s2" || return
+  nats stream restore --no-progress "$scratch"
+}
+
+# restore_stream NAME DIRECTORY SEQUENCE
+restore_stream() {
+  local name=$1 directory=$2 expected=$3 actual
+  if [ "$expected" -lt 0 ]; then
+    echo "UNREADABLE $name: no copy of it can be loaded"
+    return 1
+  fi
+  if actual=$(last_sequence "$name"); then
+    if grep -sqxF -- "$name" "$restored" && [ "$actual" -ge "$expected" ]; then
+      echo "skipped $name: it is already restored"
+      return
+    fi
+    echo "EXISTS $name: the cluster has a stream of that name, with last sequence $actual (the copy has $expected)"
+    return 1
+  fi
+  if upload "$directory" >"$scratch/upload.log" 2>&1; then
+    for _ in {1..10}; do
+      if actual=$(last_sequence "$name") && [ "$actual" -ge "$expected" ]; then
+        echo "$name" >>"$restored"
+        echo "restored $name up to sequence $expected, from $directory"
+        return
+      fi
+      sleep 1
+    done
+  fi
+  echo "FAILED $name"
+  cat "$scratch/upload.log" >&2
+  return 1
+}
+
+# Prints what is left to do by hand for a restored stream. A consumer with fewer replicas than its stream may be only
+# in another server's copy.
+list_remaining_work() {
+  local name=$1 directory=$2 copy consumer present
+  present=$(nats consumer ls --names -- "$name") || true
+  for copy in "${copies[@]}"; do
+    for consumer in "$copy/jetstream/$account/streams/$name/obs"/*; do
+      if ! grep -qxF -- "${consumer##*/}" <<<"$present"; then
+        echo "CONSUMER $name ${consumer##*/} is missing. Its configuration is in $consumer/meta.inf"
+        present+=$'\n'${consumer##*/}
+      fi
+    done
+  done
+  if grep -q '"retention":"interest"' "$directory/meta.inf"; then
+    echo "INTEREST $name was restored with limits retention"
+  fi
+}
+
+check_input
+mkdir -p "$work"
+scratch=$(mktemp -d "$work/scratch.XXXXXX")
+server=''
+trap 'stop_server; rm -rf "$scratch"' EXIT
+
+for copy in "${copies[@]}"; do
+  list_replicas "$copy"
+done >"$scratch/replicas"
+# For each stream, take the replica with the highest last sequence, and among those the one with the most messages.
+sort -k1,1nr -k2,2nr "$scratch/replicas" | awk -F/ '!seen[$NF]++' >"$scratch/newest"
+
+status=0
+finished=()
+while read -r -u 3 sequence _ directory; do
+  if restore_stream "${directory##*/}" "$directory" "$sequence"; then
+    finished+=("$directory")
+  else
+    status=1
+  fi
+done 3<"$scratch/newest"
+# The servers assign a stream's consumers only after they have confirmed its restore.
+sleep 2
+for directory in "${finished[@]}"; do
+  list_remaining_work "${directory##*/}" "$directory"
+done
+exit "$status"
