@@ -38,6 +38,9 @@ pub(crate) fn describe_lost_stream(stream: &LostStream) -> String {
             // inventory.
             format!("its last sequence fell from at least {} to {}", thousands(before), thousands(after))
         }
+        None if stream.was_orphan => {
+            "it was deleted or replaced after a restart, probably because the meta log was lost".to_owned()
+        }
         None if stream.in_full_restart => {
             "it was missing after all servers restarted, and no deletion was seen".to_owned()
         }

@@ -71,6 +71,8 @@ pub(crate) struct Inventory {
     pub(crate) consumers_ahead: Arc<ConsumersAhead>,
     #[serde(default)]
     pub(crate) continuity: ProcessContinuity,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    orphans: Option<Arc<losses::Orphans>>,
     /// The age of the newest stream that has never had a message. Message loss cannot be detected in such a
     /// stream until an inventory refresh has seen a message in it.
     #[serde(skip)]

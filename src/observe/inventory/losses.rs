@@ -6,6 +6,7 @@
 
 mod consumers;
 mod continuity;
+mod orphans;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use consumers::ConsumersAhead;
 pub(crate) use continuity::ProcessContinuity;
+pub(crate) use orphans::{OrphanSearch, Orphans};
 
 use crate::base::name::Name;
 use crate::observe::asset_snapshot::{AccountNames, AssetKey};
@@ -56,12 +58,15 @@ pub(crate) struct LostStream {
     /// Whether the stream disappeared while all servers were down.
     #[serde(default)]
     pub(crate) in_full_restart: bool,
+    /// Whether the stream disappeared after its servers had started without their meta log.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_orphan: bool,
 }
 
 impl LostStream {
     pub(super) fn new(key: &AssetKey, accounts: &AccountNames, sequences: Option<(u64, u64)>) -> Self {
         let account = Some(key.account.clone());
-        Self { label: key.label(accounts), account, sequences, in_full_restart: false }
+        Self { label: key.label(accounts), account, sequences, in_full_restart: false, was_orphan: false }
     }
 }
 

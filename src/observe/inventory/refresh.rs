@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::losses::{OrphanSearch, Orphans};
 use super::{
     BROKEN_AFTER, CatchUpBacklog, ConsumersAhead, Inventory, LOSS_SHOWN, LostStream, MessageLoss, Placement,
     ProcessContinuity, ReplicaHost, StreamSequences,
@@ -113,6 +114,7 @@ impl InventoryRefresh {
         for (key, placement) in streams.into_iter().filter(|(key, _)| !later.assets.contains_key(key)) {
             kept.extend(builder.add_unlisted_stream(&key, placement).then_some(key));
         }
+        let orphans = builder.record_deleted_orphans().map(Arc::new);
         builder.record_restart_losses();
         builder.keep_vanished_sequences();
         // A consumer that no server lists counts as deleted, with two exceptions. Its stream may be unlisted
@@ -126,7 +128,7 @@ impl InventoryRefresh {
                 builder.add_unlisted(key, placement);
             }
         }
-        let inventory = builder.finish(later);
+        let inventory = builder.finish(later, orphans);
         let failures = snapshot.failures.iter().chain(&later.failures).cloned().collect();
         RefreshResult { group: self.group, inventory, failures }
     }
@@ -193,6 +195,7 @@ struct InventoryBuilder<'a> {
     /// streams may still load.
     gone: Vec<(AssetKey, BTreeSet<PeerId>)>,
     awaits_streams: bool,
+    orphans: OrphanSearch,
     loss: MessageLoss,
     in_doubt: BTreeSet<PeerId>,
     youngest_empty: Option<Duration>,
@@ -213,6 +216,9 @@ impl<'a> InventoryBuilder<'a> {
             has_lasting_gap(it) || it.condition.flaws.values().any(|state| state.cannot_write())
         };
         let failed = refresh.before.placements.iter().filter(has_failed);
+        let Inventory { orphans, continuity, taken_ns, .. } = &refresh.before;
+        // Nothing else would clear R1 streams that were mistaken for orphans.
+        let orphans = orphans.as_deref().filter(|it| between(it.seen_ns, now_ns) < LOSS_SHOWN);
         Self {
             failed: failed.flat_map(|it| it.keys().map(move |key| (key, &it.condition))).collect(),
             refresh,
@@ -228,6 +234,7 @@ impl<'a> InventoryBuilder<'a> {
             is_after_full_restart: refresh.before.continuity.is_broken(snapshot),
             gone: Vec::new(),
             awaits_streams: snapshot.servers.values().any(|server| !server.has_meta_leader),
+            orphans: OrphanSearch::new(orphans.cloned(), continuity.seen_ns.max(*taken_ns)),
             loss: MessageLoss { found_ns: now_ns, ..MessageLoss::default() },
             in_doubt: BTreeSet::new(),
             youngest_empty: None,
@@ -287,6 +294,20 @@ impl<'a> InventoryBuilder<'a> {
             }
         }
         condition
+    }
+
+    /// Records the orphans that are gone as lost, and returns the others.
+    fn record_deleted_orphans(&mut self) -> Option<Orphans> {
+        let Inventory { placements, accounts, .. } = &self.refresh.before;
+        let current = self.placements.values().flat_map(Placement::keys);
+        let (remaining, deleted) =
+            self.orphans.finish(placements.iter().flat_map(Placement::keys), current, self.now_ns);
+        self.gone.retain(|(key, _)| !deleted.contains(key));
+        for key in &deleted {
+            let stream = LostStream { was_orphan: true, ..LostStream::new(key, accounts, None) };
+            self.record_loss(stream, self.snapshot.servers.keys());
+        }
+        remaining
     }
 
     fn record_restart_losses(&mut self) {
@@ -351,6 +372,9 @@ impl<'a> InventoryBuilder<'a> {
             self.uncompared.extend(asset.replicas.keys());
         }
         self.look_for_loss(asset, later);
+        self.orphans.add_listed(asset, |peer| {
+            self.snapshot.servers.get(&peer).is_some_and(|it| !self.refresh.has_stayed(peer, &it.run))
+        });
         let age = (asset.sequence == 0).then(|| between(asset.created_ns, asset.listed_ns));
         self.youngest_empty = self.youngest_empty.into_iter().chain(age).min();
     }
@@ -376,6 +400,7 @@ impl<'a> InventoryBuilder<'a> {
             // and then forget it.
             None if all_know && between(self.since_ns(key, true), self.now_ns) >= BROKEN_AFTER => {
                 self.record_loss(LostStream::new(key, &self.accounts, None), members.iter());
+                self.orphans.forget(key);
                 return false;
             }
             Some(UnlistedStreamHealth::Assigned(_)) | None => {}
@@ -397,7 +422,7 @@ impl<'a> InventoryBuilder<'a> {
         );
     }
 
-    fn finish(mut self, later: &AssetSnapshot) -> Inventory {
+    fn finish(mut self, later: &AssetSnapshot, orphans: Option<Arc<Orphans>>) -> Inventory {
         let (before, taken_ns) = (&self.refresh.before, self.now_ns);
         let mut hosts = before.hosts.clone();
         hosts.retain(|peer, _| self.refresh.is_member(peer));
@@ -460,6 +485,7 @@ impl<'a> InventoryBuilder<'a> {
             } else {
                 ProcessContinuity::of(self.snapshot)
             },
+            orphans,
             sequences: Arc::new(self.sequences),
             losses: recent.cloned().chain((self.loss.streams > 0).then_some(self.loss)).collect(),
             in_doubt: self.in_doubt,

@@ -20,7 +20,7 @@ pub(crate) struct ProcessContinuity {
     #[serde(rename = "runs")]
     processes: BTreeMap<PeerId, ServerProcess>,
     /// When any of the tracked processes last responded.
-    seen_ns: i64,
+    pub(crate) seen_ns: i64,
     /// Whether none of the tracked processes responded in the last epoch.
     has_ended: bool,
 }

@@ -2,6 +2,7 @@ mod broken;
 mod caught_up;
 mod listing;
 mod losses;
+mod orphans;
 mod outputs;
 mod stop_gate;
 mod stuck;

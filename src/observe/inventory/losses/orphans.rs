@@ -1,0 +1,106 @@
+//! Distinguishes the deletion of an orphan from a deletion on purpose.
+//!
+//! Servers that have lost the meta log still load their streams, but run no Raft nodes for them, and delete them
+//! as orphans 30 s later (nats-server, `checkForOrphans`; measured on 2.10.25 to 2.15.4). Healthy servers look the
+//! same until they have replayed the log, and an R1 stream never has a Raft node. All streams therefore count as
+//! orphans until the replicated ones have their Raft nodes back, which shows that the log has survived.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::name::PeerId;
+use crate::observe::asset_snapshot::AssetKey;
+use crate::observe::replication::{JudgedAsset, ReplicaState, quorum};
+
+/// The streams from before a restart that the meta group may no longer know.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Orphans {
+    /// The last known time before the restart. A stream that was created later says nothing about the old log.
+    restart_ns: i64,
+    /// When a replicated stream was last seen without its Raft nodes.
+    pub(crate) seen_ns: i64,
+    /// The account and the name of each stream.
+    streams: BTreeSet<(Arc<str>, Arc<str>)>,
+}
+
+/// Collects what one inventory refresh shows about orphans.
+#[derive(Default)]
+pub(crate) struct OrphanSearch {
+    restart_ns: i64,
+    before: Option<Orphans>,
+    /// The replicated streams from before the restart, with and without a quorum of Raft nodes.
+    running: BTreeSet<AssetKey>,
+    orphaned: BTreeSet<AssetKey>,
+    /// Whether a server has loaded one of the `orphaned` streams since the last refresh.
+    has_new_orphan: bool,
+    created_later: BTreeSet<AssetKey>,
+}
+
+fn entry(key: &AssetKey) -> (Arc<str>, Arc<str>) {
+    (key.account.clone(), key.stream.clone())
+}
+
+impl OrphanSearch {
+    /// `last_seen_ns` is when the servers of the last inventory were last seen.
+    pub(crate) fn new(before: Option<Orphans>, last_seen_ns: i64) -> Self {
+        Self {
+            restart_ns: before.as_ref().map_or(last_seen_ns, |it| it.restart_ns),
+            before,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn add_listed(&mut self, stream: &JudgedAsset<'_>, has_returned: impl Fn(PeerId) -> bool) {
+        let nodes = stream.members(|state| state.votes() || state == ReplicaState::Full).count();
+        let without_node = || stream.members(|state| state == ReplicaState::NoRaftNode);
+        if stream.created_ns > self.restart_ns {
+            self.created_later.insert(stream.key.clone());
+        } else if stream.configured > 1 && nodes >= quorum(stream.configured) {
+            self.running.insert(stream.key.clone());
+        } else if stream.configured > 1 && without_node().next().is_some() {
+            self.orphaned.insert(stream.key.clone());
+            self.has_new_orphan |= without_node().any(has_returned);
+        }
+    }
+
+    /// Stops tracking a stream whose loss has been reported for another reason.
+    pub(crate) fn forget(&mut self, key: &AssetKey) {
+        if let Some(before) = &mut self.before {
+            before.streams.remove(&entry(key));
+        }
+    }
+
+    /// Returns the remaining orphans, and those that were deleted or replaced. `earlier` and `current` are the
+    /// assets in the last inventory and in the new one.
+    pub(crate) fn finish(
+        &self,
+        earlier: impl Iterator<Item = AssetKey>,
+        current: impl Iterator<Item = AssetKey>,
+        now_ns: i64,
+    ) -> (Option<Orphans>, BTreeSet<AssetKey>) {
+        let is_tracked = |key: &AssetKey| match &self.before {
+            Some(before) => key.consumer.is_none() && before.streams.contains(&entry(key)),
+            None => key.consumer.is_none() && self.has_new_orphan,
+        };
+        let tracked: BTreeSet<AssetKey> = earlier.filter(is_tracked).collect();
+        let [running, orphaned] = [&self.running, &self.orphaned].map(|it| it.intersection(&tracked).count());
+        let seen_ns = match &self.before {
+            // A few orphans are normal, because streams can be deleted while a server is down.
+            None if orphaned <= running => return Default::default(),
+            // One running stream isn't enough, because an application adopts an orphan by creating it again.
+            Some(_) if orphaned == 0 && running > 0 => return Default::default(),
+            Some(before) if orphaned == 0 => before.seen_ns,
+            Some(_) | None => now_ns,
+        };
+        let current: BTreeSet<AssetKey> = current.filter(|key| !self.created_later.contains(key)).collect();
+        let (kept, gone): (BTreeSet<_>, BTreeSet<_>) =
+            tracked.into_iter().partition(|key| current.contains(key));
+        let streams: BTreeSet<_> = kept.difference(&self.running).map(entry).collect();
+        let remaining =
+            (!streams.is_empty()).then_some(Orphans { restart_ns: self.restart_ns, seen_ns, streams });
+        // What is gone in the first refresh may have been deleted before the restart.
+        (remaining, if self.before.is_some() { gone } else { BTreeSet::new() })
+    }
+}

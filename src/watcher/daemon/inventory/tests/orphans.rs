@@ -1,0 +1,160 @@
+//! Tests that META_109 reports the streams that the servers delete after they have lost their meta log.
+
+use super::*;
+use crate::observe::inventory::InventoryRefresh;
+
+const ALL: [&str; 4] = ["A", "B", "ON1", "ON3"];
+
+/// Returns a watcher whose `restarted` servers have just loaded their streams, but run no Raft nodes yet.
+fn after_restart(restarted: &[u8]) -> Watcher {
+    let assets: [(_, &[u8]); 4] = [("A", &[1, 2, 3]), ("B", &[1, 2, 3]), ("ON1", &[1]), ("ON3", &[3])];
+    let mut watcher = Watcher::new(FakeCluster::new(3, &assets));
+    watcher.run(3);
+    watcher.cluster.dead.extend(restarted);
+    watcher.run(5);
+    watcher.cluster.dead.clear();
+    watcher.cluster.restarts.extend(restarted);
+    for server in restarted {
+        ["A", "B"].iter().for_each(|stream| stop_raft_node(&mut watcher.cluster, *server, stream));
+    }
+    watcher.run(10);
+    assert_eq!(lost(&watcher), [""; 0]);
+    watcher
+}
+
+fn stop_raft_node(cluster: &mut FakeCluster, server: u8, stream: &str) {
+    cluster.change(server, stream, "/cluster", json!({"name": "c", "leader": format!("s{server}")}));
+    cluster.change(server, stream, "/config/num_replicas", 3);
+}
+
+fn delete_all_on(cluster: &mut FakeCluster, server: u8) {
+    cluster.assets.values_mut().for_each(|members| members.retain(|it| *it != server));
+    cluster.assets.retain(|_, members| !members.is_empty());
+}
+
+fn lost(watcher: &Watcher) -> Vec<String> {
+    let mut names: Vec<String> = watcher.report().lost_data().iter().map(|it| it.stream.clone()).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn deleted_orphans_are_reported_after_a_takeover() {
+    for restarted in [&[1, 2, 3][..], &[2, 3]] {
+        let mut watcher = after_restart(restarted);
+        let saved = json!(watcher.pipeline.keeper().inventories());
+        watcher.pipeline.keeper().adopt(serde_json::from_value(saved).unwrap(), watcher.cluster.now);
+        watcher.cluster.assets.clear();
+        let events = watcher.run(10);
+        let alert = events.iter().find(|event| event["check"] == "META_109").expect("an alert");
+        assert_description_has(alert, "APP/A and 3 more did not come back");
+        assert_eq!(lost(&watcher), ALL);
+    }
+}
+
+#[test]
+fn r1_orphans_that_outlive_the_replicated_ones_are_reported() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    for (count, stream) in ALL.into_iter().enumerate() {
+        watcher.cluster.assets.remove(stream);
+        watcher.run(5);
+        assert_eq!(lost(&watcher), ALL[..=count]);
+    }
+}
+
+/// A stream that loses a replica between the two snapshots of a refresh has no flaws in that inventory.
+#[test]
+fn orphans_deleted_during_refreshes_are_reported() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    let mut inventory = watcher.pipeline.keeper().inventories().values().next().unwrap().clone();
+    for server in 1..=3 {
+        let cluster = &mut watcher.cluster;
+        let gathered = cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
+        let refresh =
+            InventoryRefresh::new(&watcher.pipeline.step(&gathered).view.groups[0], Some(&inventory));
+        let first = cluster.snapshot(refresh.begin(cluster.now), &refresh.targets);
+        delete_all_on(cluster, server);
+        let later = cluster.snapshot(refresh.begin(cluster.now), &refresh.targets);
+        inventory = refresh.finish(&first, &later).inventory;
+    }
+    assert_eq!(inventory.losses.iter().map(|loss| loss.streams).collect::<Vec<_>>(), [1, 3]);
+}
+
+#[test]
+fn recreated_and_new_streams_do_not_hide_orphans() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    watcher.run(1);
+    let cluster = &mut watcher.cluster;
+    cluster.changes.retain(|(_, stream, ..)| stream != "A");
+    cluster.assets.insert("NEW".into(), vec![1, 2, 3]);
+    cluster.now = cluster.now.plus(Duration::from_secs(1));
+    ["A", "NEW"].iter().for_each(|stream| cluster.change_all(stream, "/created", cluster.ago(0)));
+    watcher.run(5);
+    watcher.cluster.assets.retain(|name, _| name == "A");
+    watcher.run(5);
+    assert_eq!(lost(&watcher), ALL);
+}
+
+#[test]
+fn adopted_stream_does_not_hide_orphans() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    watcher.cluster.changes.retain(|(_, stream, ..)| stream != "A");
+    watcher.run(5);
+    watcher.cluster.assets.retain(|name, _| name == "A");
+    watcher.run(5);
+    assert_eq!(lost(&watcher), ALL[1..]);
+}
+
+#[test]
+fn r1_streams_stop_counting_as_orphans() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    watcher.cluster.assets.retain(|name, _| name.starts_with("ON"));
+    watcher.run(5);
+    watcher.cluster.now = watcher.cluster.now.plus(Duration::from_secs(600));
+    watcher.cluster.assets.clear();
+    watcher.run(5);
+    assert_eq!(lost(&watcher), [""; 0]);
+}
+
+#[test]
+fn orphans_deleted_in_a_second_restart_are_reported_once() {
+    for rejects_healthz in [false, true] {
+        let mut watcher = after_restart(&[1, 2, 3]);
+        watcher.cluster.dead = [1, 2, 3].into();
+        watcher.run(5);
+        watcher.cluster.dead.clear();
+        watcher.cluster.restarts.extend([1, 2, 3]);
+        watcher.cluster.assets.clear();
+        watcher.cluster.rejects_healthz = rejects_healthz;
+        watcher.run(45);
+        assert_eq!(lost(&watcher), ALL);
+    }
+}
+
+/// Healthy servers list their streams without Raft nodes too, until they have replayed the meta log.
+#[test]
+fn deletion_after_a_healthy_restart_is_silent() {
+    for (restarted, wait) in [(&[1, 2, 3][..], 0), (&[1, 2, 3], 10), (&[2, 3], 0), (&[3], 0)] {
+        let mut watcher = after_restart(restarted);
+        watcher.cluster.changes.clear();
+        watcher.run(wait);
+        for streams in [["A", "ON1"], ["B", "ON3"]] {
+            watcher.cluster.assets.retain(|name, _| !streams.contains(&name.as_str()));
+            watcher.run(5);
+        }
+        assert_eq!(lost(&watcher), [""; 0], "{restarted:?}, {wait} s");
+    }
+}
+
+#[test]
+fn leftover_of_a_deleted_stream_is_silent() {
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[("ON1", &[1])]));
+    watcher.run(3);
+    watcher.cluster.restarts.push(3);
+    watcher.cluster.assets.insert("OLD".into(), vec![3]);
+    stop_raft_node(&mut watcher.cluster, 3, "OLD");
+    watcher.run(10);
+    watcher.cluster.assets.clear();
+    watcher.run(5);
+    assert_eq!(lost(&watcher), [""; 0]);
+}
