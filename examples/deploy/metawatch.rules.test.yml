@@ -63,7 +63,7 @@ tests:
           - exp_labels: { severity: critical, job: metawatch, group: default, peer: p3, name: s3 }
             exp_annotations:
               summary: s3 is offline in meta group default
-              description: Run `metawatch check` or open the status page for the likely cause and what to do.
+              description: If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Run `metawatch check` or open the status page for the likely cause and what to do.
       - { eval_time: 30s, alertname: MetawatchNoFailureLeft }
       - eval_time: 2m
         alertname: MetawatchNoFailureLeft
@@ -79,7 +79,7 @@ tests:
           - exp_labels: { severity: critical, job: metawatch, group: other, peer: p9 }
             exp_annotations:
               summary: p9 is offline in meta group other
-              description: Run `metawatch check` or open the status page for the likely cause and what to do.
+              description: If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Run `metawatch check` or open the status page for the likely cause and what to do.
       - { eval_time: 3m, alertname: MetawatchNoFailureLeft }
 
   - name: the quorum is lost, and the numbers are not known while nobody leads
@@ -96,7 +96,7 @@ tests:
           - exp_labels: { severity: critical, job: metawatch, domain: edge, group: edge }
             exp_annotations:
               summary: "Meta group edge has lost quorum, and its JetStream API is down"
-              description: Until enough peers are back, streams and consumers cannot be created, changed, deleted or moved.
+              description: If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Until enough peers are back, streams and consumers cannot be created, changed, deleted or moved.
 
   - name: any other check, with its own severity
     interval: 15s
@@ -165,14 +165,14 @@ tests:
           - exp_labels: { severity: critical, job: metawatch, group: default, peer: p3, name: s3 }
             exp_annotations:
               summary: s3 is offline in meta group default
-              description: Run `metawatch check` or open the status page for the likely cause and what to do.
+              description: If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Run `metawatch check` or open the status page for the likely cause and what to do.
       - eval_time: 3m
         alertname: MetawatchQuorumLost
         exp_alerts:
           - exp_labels: { severity: critical, job: metawatch, group: default }
             exp_annotations:
               summary: "Meta group default has lost quorum, and its JetStream API is down"
-              description: Until enough peers are back, streams and consumers cannot be created, changed, deleted or moved.
+              description: If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Until enough peers are back, streams and consumers cannot be created, changed, deleted or moved.
       - { eval_time: 7m, alertname: MetawatchSilent }
       - { eval_time: 7m, alertname: MetawatchPeerOffline }
       - { eval_time: 7m, alertname: MetawatchQuorumLost }
@@ -190,7 +190,7 @@ tests:
           - exp_labels: { severity: critical, job: metawatch, group: default, peer: p3 }
             exp_annotations:
               summary: p3 is offline in meta group default
-              description: Run `metawatch check` or open the status page for the likely cause and what to do.
+              description: If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Run `metawatch check` or open the status page for the likely cause and what to do.
       - { eval_time: 10m45s, alertname: MetawatchPeerOffline }
 
   - name: there never was a watcher

@@ -42,7 +42,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ or $labels.name $labels.peer }} is offline in meta group {{ $labels.group }}"
-          description: "Run `metawatch check` or open the status page for the likely cause and what to do."
+          description: "If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Run `metawatch check` or open the status page for the likely cause and what to do."
 
       - alert: MetawatchQuorumLost
         # Never drop this alert by relabeling. If all forwarders are down, nothing else reports a lost quorum.
@@ -51,7 +51,7 @@ groups:
           severity: critical
         annotations:
           summary: "Meta group {{ $labels.group }} has lost quorum, and its JetStream API is down"
-          description: "Until enough peers are back, streams and consumers cannot be created, changed, deleted or moved."
+          description: "If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Until enough peers are back, streams and consumers cannot be created, changed, deleted or moved."
 
       - alert: MetawatchNoFailureLeft
         # Requires an offline peer, because a healthy group of one or two can't tolerate a failure either.

@@ -7,6 +7,7 @@
 
 mod condition;
 mod group;
+mod meta_log;
 mod peer;
 mod probable_cause;
 mod store;
@@ -18,6 +19,9 @@ use serde::{Deserialize, Serialize};
 use crate::base::name::printable;
 
 pub use group::{GroupCase, for_disagreement, for_group};
+pub(crate) use meta_log::note_without_a_group;
+#[cfg(test)]
+pub(crate) use meta_log::restart_warning;
 pub use peer::{PeerCase, for_peer};
 pub(crate) use probable_cause::{AdviceContext, for_check_result};
 

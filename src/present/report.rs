@@ -24,6 +24,7 @@ use super::assessment::{Assessment, reasons};
 use super::assets::AssetOverview;
 pub use super::table;
 pub use super::text::style;
+use crate::decide::advice::note_without_a_group;
 use crate::publish::event::EventEpoch;
 pub use finding::{FindingReport, PeerReport};
 pub use numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
@@ -118,7 +119,7 @@ impl CheckReport {
             findings,
             groups: assessment.groups.iter().map(GroupNumbers::new).collect(),
             warnings: view.warnings.clone(),
-            notes: [&view.notes[..], &numbers].concat(),
+            notes: [note_without_a_group(view).as_slice(), &view.notes, &numbers].concat(),
             checks: Vec::new(),
             epoch: Some(step.heartbeat.epoch.clone()),
             epochs,

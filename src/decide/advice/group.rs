@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::condition::for_condition;
+use super::meta_log::warn_first;
 use super::{Advice, instruct, list, raft, run};
 use crate::base::name::{Name, join_some};
 use crate::decide::check::CauseKind;
@@ -41,8 +42,8 @@ impl GroupCase<'_> {
         let off = join_some(self.off.iter().cloned());
         let restart = (!off.is_empty()).then(|| {
             instruct(format!(
-                "restart {off} with JetStream enabled. If a server was removed, copy its store directory \
-                 first, because the restart can delete its streams"
+                "restart {off} with JetStream enabled only when `metawatch explain meta-log` says so. If a \
+                 server was removed, copy its store directory first, because the restart can delete its streams"
             ))
         });
         let missing = join_some(self.missing.iter().cloned());
@@ -131,11 +132,15 @@ impl Advice {
 }
 
 /// Returns the advice for a group that cannot work.
-#[expect(clippy::wildcard_enum_match_arm, reason = "with any other cause, members are missing")]
 pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
-    if let Some(advice) = for_condition(cause, None) {
-        return advice;
-    }
+    for_condition(cause, None).unwrap_or_else(|| {
+        let steps = for_outage(cause, case);
+        if case.off.is_empty() { steps } else { warn_first(steps) }
+    })
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "with any other cause, members are missing")]
+fn for_outage(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
     match cause {
         CauseKind::Renamed => vec![
             instruct(
@@ -166,7 +171,7 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
         CauseKind::PartlyCutOff => {
             // The unreachable peers may have a quorum, in which case lowering the quorum with
             // `nats server cluster rescue` would cause a split brain.
-            let mut back = for_group(CauseKind::TooFewMembers, case);
+            let mut back = for_outage(CauseKind::TooFewMembers, case);
             back.retain(|advice| !advice.is_rescue());
             check_own_routes().into_iter().chain(back).collect()
         }

@@ -3,6 +3,7 @@
 use std::ops::Deref;
 
 use super::condition::for_condition;
+use super::meta_log::warn_first;
 use super::{Advice, instruct, list, raft, rejoin, run, shell_quoted, single_quoted, step_down};
 use crate::base::name::printable;
 use crate::decide::check::CauseKind;
@@ -88,8 +89,8 @@ impl PeerAdviceInput<'_> {
         [
             instruct(format!("check the log of {shown} for the reason, such as a full or failing disk")),
             instruct(format!(
-                "free disk space or fix the configuration, then restart {shown}. JetStream does not come \
-                 back by itself"
+                "if most servers still run JetStream, free disk space or fix the configuration, then restart \
+                 {shown}. JetStream does not come back by itself"
             )),
         ]
     }
@@ -309,9 +310,9 @@ fn by_diagnosis(input: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
     let shown = input.shown();
     let kind = input.diagnosis.iter().find_map(|diagnosis| diagnosis.kind)?;
     Some(match kind {
-        DiagnosisKind::NotConfigured => vec![input.remove_if_on_purpose(), input.configure()],
+        DiagnosisKind::NotConfigured => warn_first(vec![input.remove_if_on_purpose(), input.configure()]),
         DiagnosisKind::NotEnabled if input.removed => vec![input.restart_after_removal()],
-        DiagnosisKind::NotEnabled => input.repair_jetstream().into(),
+        DiagnosisKind::NotEnabled => warn_first(input.repair_jetstream().into()),
         DiagnosisKind::Recovering => vec![instruct(format!("wait for {shown} to finish loading its data"))],
         DiagnosisKind::NotCurrent => vec![instruct(format!(
             "wait until {shown} has caught up with the leader. If it stays behind, check its disk and its \
@@ -337,9 +338,10 @@ fn for_disabled(input: &PeerAdviceInput<'_>) -> Vec<Advice> {
     if input.removed {
         return vec![input.restart_after_removal()];
     }
-    let health = input.check_health().into_iter();
-    if input.off_since_start {
-        return health.chain([input.remove_if_on_purpose(), input.configure()]).collect();
-    }
-    health.chain(input.repair_jetstream()).collect()
+    let repair = if input.off_since_start {
+        [input.remove_if_on_purpose(), input.configure()]
+    } else {
+        input.repair_jetstream()
+    };
+    warn_first(input.check_health().into_iter().chain(repair).collect())
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::group::{check_own_routes, with_partition_step};
+use super::meta_log::{may_have_disabled_peers, warn_first};
 use super::store::{
     for_broken_assets, for_full_memory, for_incomplete_replicas, for_lost_messages, for_lost_streams,
     for_stuck_election, for_unassigned_replicas,
@@ -13,7 +14,7 @@ use super::{
 };
 use crate::base::name::{Name, join_some};
 use crate::decide::check::unreachable::may_work_elsewhere;
-use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, ProbableCause, Verdict};
+use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, ProbableCause, Subject, Verdict};
 use crate::decide::diagnosis::Diagnosis;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
 use crate::observe::wire::has_rescue;
@@ -38,7 +39,11 @@ pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContex
     let can_rescue = versions.all(|load| has_rescue(load.version.as_str()));
     let mut steps = on_any_version(check_result, context);
     steps.retain(|step| can_rescue || !step.is_rescue());
-    steps
+    let is_group_down = check_result.peer.is_none() && check_result.about() == Subject::Membership;
+    // Steps about a partition may have been inserted above the warning.
+    let needs_warning = steps.iter().any(Advice::is_restart_warning)
+        || (is_group_down && may_have_disabled_peers(context.view, context.group));
+    if needs_warning { warn_first(steps) } else { steps }
 }
 
 fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec<Advice> {

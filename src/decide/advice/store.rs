@@ -27,6 +27,10 @@ pub(super) fn for_broken_assets() -> Vec<Advice> {
     vec![
         run_metawatch("list the affected streams and their problems", "impact"),
         instruct(
+            "if no server is running a Raft node for a stream, the next restart can delete it, so first read \
+             `metawatch explain meta-log`",
+        ),
+        instruct(
             "on the server that is missing the replica, check the log for storage limits, a full disk, or \
              an account without JetStream",
         ),

@@ -74,6 +74,12 @@ pub(crate) fn healthz_can_deadlock(text: &str) -> bool {
     matches!(numbers(text), Some((2, 11, 9..=17) | (2, 12, 0..=11) | (2, 14, 0..=2)))
 }
 
+/// Whether a server of this version deletes its meta log when a full disk or a permission error disables
+/// JetStream. We measured that on 2.10.25 and 2.12.8, and nats-server's pull request 8199 fixed it.
+pub(crate) fn full_disk_deletes_meta_log(text: &str) -> bool {
+    numbers(text).is_some_and(|it| it < (2, 12, 9) || it == (2, 14, 0))
+}
+
 /// Whether only `RAFTZ` shows that a server of this version cannot write its meta log.
 pub(crate) fn hides_write_error_from_healthz(text: &str) -> bool {
     version(text).is_some() && has_raftz(text) && !healthz_names_write_errors(text)

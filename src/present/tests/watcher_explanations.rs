@@ -91,7 +91,7 @@ impl System {
         Self::on("2.14", lines)
     }
 
-    fn on(version: &str, lines: &[(u32, &str)]) -> Self {
+    pub(super) fn on(version: &str, lines: &[(u32, &str)]) -> Self {
         Self::with_header(&format!("group s1 s2 s3 leader s1 version {version}"), lines)
     }
 
@@ -114,7 +114,7 @@ impl System {
 
     /// Returns a command that has polled for 15 s. With `queries_watcher`, it fetches the watcher's alerts
     /// before each poll, as `view --watch` does.
-    fn command(&mut self, queries_watcher: bool) -> Observer {
+    pub(super) fn command(&mut self, queries_watcher: bool) -> Observer {
         let mut command = Observer::new();
         for _ in 0..15 {
             self.poll();

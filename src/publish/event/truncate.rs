@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use super::details::DETAILS_HEADER;
 use super::{AlertEvent, Details, EVENT_BYTES_MAX, Extended, Outgoing};
+use crate::decide::advice::Advice;
 
 /// Removes entries from the longest list until the event has at most [`EVENT_BYTES_MAX`] bytes or all lists
-/// are empty. The state, the names, the numbers and the summary stay complete.
+/// are empty. The state, the names, the numbers, the summary and a warning against restarting stay complete.
 pub(super) fn fit(event: &mut AlertEvent) {
     truncate_to(event, &mut Details::default(), EVENT_BYTES_MAX);
 }
@@ -51,7 +52,7 @@ const SUMMARY_SHORT: usize = 80;
 /// Shortens an event to the size that the server accepts. `limit` is the server's `max_payload` in bytes,
 /// which covers the payload and the headers (nats-server, `client.go`, `processInboundMsg`). First the lists
 /// are truncated. Then the headers that repeat the event are left out, then the evidence, the cause and a
-/// part of the summary, and finally the details.
+/// part of the summary, and finally the details and a warning against restarting.
 pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
     if message_bytes(outgoing) <= limit {
         return Fit::Whole;
@@ -80,6 +81,10 @@ pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
     }
     if too_large(outgoing) {
         outgoing.set_details(&Details::default());
+    }
+    if too_large(outgoing) {
+        // A page without its warning is better than no page.
+        outgoing.event.advice.clear();
     }
     if too_large(outgoing) { Fit::TooLarge(message_bytes(outgoing)) } else { Fit::Shortened }
 }
@@ -120,11 +125,13 @@ fn drop_entry(event: &mut AlertEvent) -> Option<&'static str> {
         None => (&mut none, &mut BTreeMap::new()),
     };
     let because = event.cause.as_mut().map_or(&mut nothing, |cause| &mut cause.because);
+    let is_only_warning = event.advice.iter().all(Advice::is_restart_warning);
+    let advice = if is_only_warning { &mut Vec::new() } else { &mut event.advice };
     // Ordered from most to least important, because `max_by_key` picks the last of equally long lists.
     let mut lists: [(&'static str, &mut dyn TruncatableField); 8] = [
         ("because", because),
         ("diagnosis", &mut event.diagnosis),
-        ("advice", &mut event.advice),
+        ("advice", advice),
         ("notes", &mut event.notes),
         ("reporters", reporters),
         ("routes", routes),
@@ -233,6 +240,16 @@ mod tests {
                 );
                 assert!(fitted.headers.iter().any(|(name, _)| *name == "Nats-Msg-Id"));
             }
+        }
+    }
+
+    #[test]
+    fn restart_warning_outlasts_the_evidence() {
+        for (name_bytes, limit) in [(2, 1_400), (63, 1_600), (128, 2_048), (128, EVENT_BYTES_MAX)] {
+            let mut outgoing = outgoing(name_bytes);
+            outgoing.event.advice.insert(0, crate::decide::advice::restart_warning());
+            assert_eq!(fit_to(&mut outgoing, limit), Fit::Shortened);
+            assert!(outgoing.event.advice.iter().any(Advice::is_restart_warning), "{name_bytes}, {limit}");
         }
     }
 

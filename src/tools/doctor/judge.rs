@@ -8,9 +8,10 @@ use serde::Deserialize;
 use super::{Connection, Grant, Item, Outcome};
 use crate::base::name::{join_some, printable};
 use crate::base::stamp::{human_duration, parse_wall_ns};
+use crate::decide::advice::note_without_a_group;
 use crate::decide::check;
-use crate::observe::view::{GroupView, ServerView};
-use crate::observe::wire::version::{TESTED, release};
+use crate::observe::view::{GroupView, Part, ServerView};
+use crate::observe::wire::version::{TESTED, full_disk_deletes_meta_log, release};
 use crate::observe::wire::{REPLY_BYTES_MAX, healthz_can_deadlock};
 use crate::pipeline::Step;
 use crate::publish::event::{self, GROUPS_NAMED_MAX};
@@ -165,6 +166,24 @@ pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
     (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
 }
 
+/// Reports the meta group peers whose nats-server version deletes its meta log when the disk is full. On
+/// Kubernetes, a liveness probe then causes the loss before anyone can react to a page.
+pub(crate) fn meta_log_loss(servers: &[ServerView]) -> Option<Item> {
+    let is_affected = |server: &&ServerView| {
+        server.part == Part::Member && full_disk_deletes_meta_log(server.version.as_str())
+    };
+    let names = join_some(
+        servers.iter().filter(is_affected).map(|server| printable(server.name.as_str()).into_owned()),
+    );
+    let text = format!(
+        "a full disk or a permission error deletes the meta log on {names}. If that happens on most servers, \
+         restarting them deletes every stream"
+    );
+    let next = "upgrade to nats-server 2.14.1 or later (on 2.12, to 2.12.9 or later). Until then, alert on \
+                free disk space, and read `metawatch explain meta-log`";
+    (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
+}
+
 fn server_count_text(count: usize) -> String {
     if count == 1 { "1 server".to_owned() } else { format!("{count} servers") }
 }
@@ -177,10 +196,12 @@ pub fn groups(step: &Step) -> Vec<Item> {
             "no meta group: {} responded, but without clustered JetStream",
             server_count_text(step.view.servers.len())
         );
-        return vec![Item::new("group", Outcome::Failed, text).next(
+        let failure = Item::new("group", Outcome::Failed, text).next(
             "check that this is the right system. Do not enable clustering on a single \
              server that has streams, because it then deletes them",
-        )];
+        );
+        let warning = note_without_a_group(&step.view).map(|text| Item::new("group", Outcome::Note, text));
+        return [failure].into_iter().chain(warning).collect();
     }
     if groups.len() > GROUPS_NAMED_MAX {
         let led = groups.iter().filter(|group| group.authority.is_some()).count();

@@ -20,7 +20,7 @@ use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
 pub(super) const QUIET: &str = "MetawatchQuiet";
 pub(super) const QUIET_ADVICE: &str = "check that the NATS servers and the watchers are running, and that the \
     forwarder can reach NATS. Also look for stalled storage on the servers, and for rejected credentials in the \
-    watchers' logs";
+    watchers' logs. If most servers have disabled JetStream, read `metawatch explain meta-log` before you restart any";
 /// The `type` values of the webhook bodies that the forwarder creates itself, as opposed to the watchers'
 /// alert events.
 pub(super) const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";
@@ -155,7 +155,7 @@ impl Message {
         if message.state != "resolved" && message.event["type"] != TEST_TYPE {
             message.explain = explain_command(&message.check, Some(message.topic()));
         }
-        message.details = message.lines(is_over);
+        message.details = message.lines(is_over, advice.first().is_some_and(Advice::is_restart_warning));
         message
     }
 
@@ -176,8 +176,8 @@ impl Message {
     }
 
     /// Returns the lines below the headline. The advice comes last, because it can be so long that a chat
-    /// truncates it.
-    fn lines(&self, is_over: bool) -> Vec<String> {
+    /// truncates it. If it begins with a warning against restarting, that line comes first for the same reason.
+    fn lines(&self, is_over: bool, has_warning: bool) -> Vec<String> {
         let place = [
             ("", &self.check),
             ("group ", &self.group),
@@ -193,7 +193,7 @@ impl Message {
         } else {
             [if self.is_local { "Down from here: " } else { "Down: " }, "May be down: ", "Degraded: ", ""]
         };
-        let mut lines = labelled(&[
+        let facts = labelled(&[
             (down, &self.down),
             (may_be_down, &self.may_be_down),
             (degraded, &self.degraded),
@@ -202,8 +202,9 @@ impl Message {
             ("", &labelled(&place).join(", ")),
             ("Help: ", &self.explain),
         ]);
-        lines.extend(self.advice.iter().map(|advice| format!("To do: {advice}")));
-        lines
+        let mut steps = self.advice.iter().map(|advice| format!("To do: {advice}"));
+        let warning = if has_warning { steps.next() } else { None };
+        warning.into_iter().chain(facts).chain(steps).collect()
     }
 
     /// Returns the body for a Slack incoming webhook. It is plain text, so that a name can't turn into a

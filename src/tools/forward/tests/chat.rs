@@ -1,6 +1,8 @@
 //! What a chat shows, and what it omits.
 
 use super::*;
+use crate::tools::forward::Notification;
+use crate::tools::forward::message::advice_text;
 
 const WEBHOOK: usize = 0;
 const CHAT: usize = 1;
@@ -103,5 +105,23 @@ fn slack_message_states_cause_of_alert_once() {
         let event = json!({"description": description, "cause": {"because": ["its routes closed"]}});
         let text = Message::of(&event.to_string()).for_slack();
         assert_eq!(text.matches("routes closed").count(), 1, "{text}");
+    }
+}
+
+#[test]
+fn restart_warning_reaches_each_receiver_despite_long_details() {
+    let (long, warning) = ("<".repeat(1_000), crate::decide::advice::restart_warning());
+    let fields = json!({"description": long, "advice": [warning, {"do": long}],
+        "cause": {"kind": "jetstream_disabled", "because": [">".repeat(1_000)]}});
+    let document = event_with(1, &fields).to_string();
+    let message = Message::of(&document);
+    let event = serde_json::from_str(&document).unwrap();
+    let alertmanager = Notification::of_event(&event, &document, at(0)).annotations;
+    // The templates for Discord and Teams print `details`, which Discord truncates.
+    let first_detail = json!(message)["details"][0].to_string();
+    for body in
+        [message.for_slack(), message.for_pagerduty("key"), json!(alertmanager).to_string(), first_detail]
+    {
+        assert!(body.contains(&advice_text(&warning)), "{body}");
     }
 }

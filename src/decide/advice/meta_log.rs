@@ -1,0 +1,49 @@
+//! The warning for servers that have disabled JetStream. They may have deleted their meta log, and if a majority
+//! restarts without it, they form an empty group and delete every stream as an orphan.
+//!
+//! The warning doesn't depend on the version, because a reload has this effect on all of them (measured up to
+//! 2.15.4). It states its condition, because the first server's page can go out before the others fail.
+
+use super::Advice;
+use crate::observe::view::{Answer, ClusterView, GroupView, Part, ServerView};
+
+const COMMAND: &str = "metawatch explain meta-log";
+
+pub(crate) fn restart_warning() -> Advice {
+    let action = "if most servers have JetStream disabled, do not restart, reload or enlarge a volume yet, \
+                  because that can delete every stream. Read this first";
+    Advice { action: action.to_owned(), command: Some(COMMAND.to_owned()) }
+}
+
+impl Advice {
+    pub(crate) fn is_restart_warning(&self) -> bool {
+        self.command.as_deref() == Some(COMMAND)
+    }
+}
+
+/// Begins the advice with the warning. Also drops a rescue, which is only for servers that are lost.
+pub(super) fn warn_first(mut steps: Vec<Advice>) -> Vec<Advice> {
+    steps.retain(|step| !step.is_restart_warning() && !step.is_rescue());
+    steps.insert(0, restart_warning());
+    steps
+}
+
+/// Whether a peer of this group has disabled JetStream. If some peers are unknown because no leader has listed
+/// them, any server without JetStream may be one.
+pub(super) fn may_have_disabled_peers(view: &ClusterView, group: &GroupView) -> bool {
+    let members = || group.peers.iter().filter(|peer| peer.member);
+    let has_unknown_peers = group.size.is_none_or(|size| (members().count() as u64) < size);
+    members().any(|peer| peer.answer == Answer::Disabled)
+        || (has_unknown_peers && view.servers.iter().any(is_clustered_without_jetstream))
+}
+
+/// Returns the warning for a command that finds no meta group to report on, because no server runs JetStream.
+pub(crate) fn note_without_a_group(view: &ClusterView) -> Option<String> {
+    let has_group = !view.groups.is_empty() || view.servers.iter().any(|server| server.part == Part::Member);
+    (!has_group && view.servers.iter().any(is_clustered_without_jetstream))
+        .then(|| format!("{}: {COMMAND}", restart_warning().action))
+}
+
+fn is_clustered_without_jetstream(server: &ServerView) -> bool {
+    server.part == Part::Disabled && !server.cluster.is_empty()
+}
