@@ -145,6 +145,7 @@ class Application:
         stream.config = (await self.insist(f"STREAM.INFO.{stream.name}"))["config"]
         for name, replicas in (stream.workers | {"later": 0}).items():
             consumer = {
+                "name": name,
                 "durable_name": name,
                 "filter_subject": f"{stream.prefix}.{name}.*",
                 "ack_policy": "explicit",

@@ -1,5 +1,7 @@
-"""Disks that can become read-only. They need root, for loop devices."""
+"""Disks that can fill up or become read-only. They need root, for loop devices."""
 
+import contextlib
+import os
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
@@ -26,6 +28,16 @@ class Disk:
     def unmount(self) -> None:
         if self.at.is_mount():
             subprocess.run(["umount", self.at], check=True)
+
+    def fill(self) -> None:
+        with (self.at / "filler").open("ab") as filler:
+            for size in (1 << 26, 1 << 20, 1 << 12):
+                with contextlib.suppress(OSError):
+                    while True:
+                        os.posix_fallocate(filler.fileno(), os.fstat(filler.fileno()).st_size, size)
+
+    def free(self) -> None:
+        (self.at / "filler").unlink(missing_ok=True)
 
     def fail(self) -> None:
         """Makes the file system read-only, as ext4 does after an I/O error. Unsynced data stays only in the cache."""

@@ -34,6 +34,8 @@ class Operator:
     application: Application
     # Losses that the manual warns of, which are printed with the result.
     notes: list[str] = field(default_factory=list)
+    # The alert events that the watcher has published.
+    events: list[dict[str, Any]] = field(default_factory=list)
 
     def streams(self, kind: str | None = None, replicas: int | None = None) -> list[Stream]:
         streams = self.application.streams + self.application.idle_streams

@@ -18,13 +18,14 @@ from typing import Any
 from application import Application, Stream, connect
 from disks import Disk
 from domains import DOMAIN_RECIPES
+from meta_log import META_LOG_RECIPES
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 from recipes import RECIPES, Operator, Recipe
-from servers import Failed, Servers
+from servers import Failed, Servers, until
 from write_errors import WRITE_ERROR_RECIPES
 
-ALL_RECIPES = RECIPES | DOMAIN_RECIPES | WRITE_ERROR_RECIPES
+ALL_RECIPES = RECIPES | DOMAIN_RECIPES | WRITE_ERROR_RECIPES | META_LOG_RECIPES
 # How Go writes a time that is not set.
 ZERO_TIME = "0001-01-01T00:00:00Z"
 
@@ -105,10 +106,16 @@ async def judge(admin: Client, application: Application, recipe: Recipe) -> tupl
 
 
 async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
-    alerts: set[str] = set()
-
     async def note(message: Msg) -> None:
-        alerts.add(f"META_109: {json.loads(message.data)['summary']}")
+        operator.events.append(json.loads(message.data))
+
+    async def is_complete() -> bool:
+        _, report = await servers.attempt("metawatch check")
+        if f"{len(recipe.servers)} of {len(recipe.servers)} peers online" in report:
+            return True
+        # A new group on 2.10 can leave a server out until the next election.
+        await servers.attempt("timeout 20 nats server cluster step-down --force")
+        return False
 
     if recipe.has_operator:
         await servers.create_operator()
@@ -120,14 +127,16 @@ async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
     application = Application(await connect(servers, "app"), recipe.replicas, recipe.streams)
     operator = Operator(servers, application)
     try:
-        await admin.subscribe("metawatch.alert.META_109.>", cb=note)
+        await admin.subscribe("metawatch.alert.>", cb=note)
+        await until("every server is a peer", is_complete)
         await application.start()
         await servers.watch()
         await application.writes_again()
         await recipe.steps(operator)
         await application.writes_again()
         passed, lines = await judge(admin, application, recipe)
-        lines += operator.notes + sorted(alerts)
+        losses = {f"META_109: {event['summary']}" for event in operator.events if event["check"] == "META_109"}
+        lines += operator.notes + sorted(losses)
         if len(recipe.routes) == 1 and not await rejoins(servers):
             return False, [*lines, "s1 does not rejoin after a restart"]
         return passed, lines

@@ -1,0 +1,239 @@
+"""The procedure `meta-log`, for servers that have disabled JetStream."""
+
+import asyncio
+import contextlib
+import json
+import re
+import signal
+from functools import partial
+from pathlib import Path
+
+import nats
+from disks import Disk
+from recipes import ALL, Operator, Recipe
+from servers import HOST, Failed, free_port, until
+from write_errors import FILE_STREAMS, finish, wait_for_page
+
+SCRIPT = Path(__file__).resolve().parents[2] / "examples/deploy/restore-streams.sh"
+# A server deletes its orphans 30 s after it has started.
+ORPHAN_WAIT = 45
+CHECKSUMS = "find copies -type f -exec sha256sum {} + | sort"
+
+
+def deletes_log_when_full(operator: Operator) -> bool:
+    version = operator.application.client.connected_server_version
+    numbers = (version.major, version.minor, version.patch)
+    return numbers < (2, 12, 9) or numbers == (2, 14, 0)
+
+
+async def disabled(operator: Operator) -> set[str]:
+    ask = "nats request '$SYS.REQ.SERVER.PING.JSZ' '' --raw --replies 3"
+    _, names = await operator.servers.attempt(f"{ask} | jq -r 'select(.data.disabled).server.name'")
+    return set(names.split()) & set(ALL)
+
+
+async def fill_disks(operator: Operator, full: tuple[str, ...]) -> None:
+    """A server notices its full disk only when it writes, so each one leads a stream that gets large messages."""
+    application, needs_all = operator.application, deletes_log_when_full(operator)
+
+    async def leads(server: str) -> bool:
+        if (await application.insist(f"STREAM.INFO.BULK{server}"))["cluster"].get("leader") == server:
+            return True
+        await application.ask(f"STREAM.LEADER.STEPDOWN.BULK{server}")
+        return False
+
+    async def have_failed() -> bool:
+        await asyncio.gather(*(asyncio.to_thread(Disk(operator.servers.store(it)).fill) for it in full))
+        for server in full:
+            with contextlib.suppress(nats.errors.Error):
+                await application.client.publish(f"BULK{server}", b"x" * 500_000)
+        await asyncio.sleep(1)
+        # Since 2.14, a full disk can stop the replicas instead.
+        return not needs_all or await disabled(operator) == set(full)
+
+    for server in full:
+        await application.insist(f"STREAM.CREATE.BULK{server}", {"name": f"BULK{server}", "num_replicas": 3})
+        await until(f"{server} leads a stream", partial(leads, server))
+    await asyncio.sleep(20)
+    await until("the full disks disable JetStream", have_failed)
+
+
+async def reload_without_jetstream(operator: Operator) -> None:
+    async def are_disabled() -> bool:
+        return await disabled(operator) == set(ALL)
+
+    await asyncio.sleep(20)
+    for server in ALL:
+        file = operator.servers.configure(server)
+        file.write_text(re.sub(r"(?m)^jetstream .*$", "", file.read_text()))
+        operator.servers.processes[server].send_signal(signal.SIGHUP)
+    await until("the reload disables JetStream", are_disabled)
+
+
+async def expect_warning(operator: Operator) -> None:
+    """Every page about disabled JetStream must lead to the topic, and so must `check`."""
+    await wait_for_page(operator)
+    await asyncio.sleep(15)
+    off = await disabled(operator)
+    pages = [it for it in operator.events if it["severity"] == "critical" and it["state"] == "firing"]
+    about_disabled = [it for it in pages if "JetStream is disabled" in json.dumps(it["cause"])]
+    _, report = await operator.servers.attempt("metawatch check")
+    operator.notes.append(f"disabled on {sorted(off)}, paged for {sorted({it['check'] for it in pages})}")
+    if off and not about_disabled:
+        raise Failed(f"no page says that JetStream is disabled: {[it['summary'] for it in pages]}")
+    for advice in [str(it["advice"][0]) for it in about_disabled] + ([report] if off else []):
+        if "metawatch explain meta-log" not in advice:
+            raise Failed(f"no warning in: {advice}")
+
+
+async def stop(operator: Operator, servers: tuple[str, ...]) -> None:
+    await asyncio.gather(*(operator.servers.stop(server, signal.SIGTERM) for server in servers))
+
+
+def free_space(operator: Operator) -> None:
+    for server in ALL:
+        Disk(operator.servers.store(server)).free()
+
+
+async def stream_names(operator: Operator) -> set[str]:
+    return set((await operator.application.ask("STREAM.NAMES")).get("streams") or [])
+
+
+async def rejoin_the_survivor(operator: Operator, affected: tuple[str, ...]) -> bool:
+    """Returns whether the streams are back."""
+
+    async def has_leader() -> bool:
+        return bool(await operator.application.ask("STREAM.NAMES"))
+
+    for server in affected:
+        await operator.servers.start(server)
+        with contextlib.suppress(Failed):
+            await until("there is a meta leader", has_leader, 60)
+    await asyncio.sleep(60)
+    return await stream_names(operator) >= {stream.name for stream in operator.streams()}
+
+
+async def form_an_empty_group(operator: Operator) -> None:
+    for attempt in range(3):
+        await stop(operator, tuple(server for server in ALL if server in operator.servers.processes))
+        for server in ALL:
+            await operator.servers.run(f"mv {server}/jetstream {server}-old{attempt}")
+        await operator.start_all()
+        await asyncio.sleep(60)
+        _, report = await operator.servers.attempt("metawatch check")
+        if "3 of 3 peers online" in report and "incomplete" not in report:
+            return
+        operator.notes.append("the new group left a server out")
+    raise Failed("the servers form no complete group")
+
+
+async def run_script(operator: Operator) -> str:
+    servers = operator.servers
+    command = f'PATH="{servers.binary.parent}:$PATH" ROUTE={HOST}:{free_port()} {SCRIPT} APP copies/*'
+    before = await servers.run(CHECKSUMS)
+    for _ in range(3):
+        has_succeeded, output = await servers.attempt(command, "app")
+        if has_succeeded:
+            break
+        for name in re.findall(r"(?m)^FAILED (\S+)", output):
+            operator.notes.append(f"the restore of {name} was repeated")
+            await servers.attempt(f"nats stream rm {name} --force", "app")
+    output = await servers.run(command, "app")
+    if re.search(r"(?m)^restored ", output) or await servers.run(CHECKSUMS) != before:
+        raise Failed(f"the script has changed the copies, or has not skipped what it had restored:\n{output}")
+    return output
+
+
+async def restore(operator: Operator) -> None:
+    await form_an_empty_group(operator)
+    output = await run_script(operator)
+    for stream, consumer, file in re.findall(r"(?m)^CONSUMER (\S+) (\S+) .* is in (.*)", output):
+        await operator.servers.insist(
+            f"""jq 'del(.Created, .Name)' {file} > saved.json && nats consumer add {stream} --config saved.json"""
+        )
+        operator.notes.append(f"{stream} > {consumer} was created again")
+    await operator.gate("--any")
+    for stream in re.findall(r"(?m)^INTEREST (\S+)", output):
+        await operator.edit_one(stream, "--retention interest")
+
+
+async def recover(operator: Operator, affected: tuple[str, ...]) -> None:
+    await stop(operator, affected)
+    for stream in operator.streams():
+        stream.is_paused = True
+    for server in ALL:
+        await operator.servers.insist(
+            f"rm -rf copies/{server} && mkdir -p copies/{server} && cp -a {server}/jetstream copies/{server} &&"
+            f" diff -rq -x _js_ -x obs {server}/jetstream copies/{server}/jetstream"
+        )
+    free_space(operator)
+    if affected != ALL and await rejoin_the_survivor(operator, affected):
+        operator.notes.append("the survivor's meta log brought the streams back")
+        await finish(operator)
+    else:
+        await restore(operator)
+    for stream in operator.streams():
+        stream.is_paused, stream.refused = False, 0
+
+
+async def restart(operator: Operator, affected: tuple[str, ...]) -> None:
+    free_space(operator)
+    await stop(operator, affected)
+    for server in affected:
+        await operator.servers.start(server)
+    await asyncio.sleep(ORPHAN_WAIT)
+    for stream in operator.streams():
+        stream.refused = 0
+
+
+async def full_disks(operator: Operator, full: tuple[str, ...] = ALL) -> None:
+    deletes_log = deletes_log_when_full(operator)
+    await fill_disks(operator, full)
+    await expect_warning(operator)
+    if deletes_log:
+        await recover(operator, full)
+    else:
+        await restart(operator, full)
+        await finish(operator)
+
+
+async def bad_reload(operator: Operator) -> None:
+    await reload_without_jetstream(operator)
+    await expect_warning(operator)
+    await recover(operator, ALL)
+
+
+async def ignore_the_warning(operator: Operator) -> None:
+    """The control: a plain restart must lose every stream, and META_109 must report each one."""
+    application, expected = operator.application, {stream.name for stream in operator.streams()}
+
+    async def restart_deletes_all() -> bool:
+        await restart(operator, ALL)
+        return not await operator.servers.run("find s1 s2 s3 -path '*/APP/streams/*.blk'")
+
+    async def is_reported() -> bool:
+        _, impact = await operator.servers.attempt("metawatch impact --format json 2>/dev/null")
+        lost = {entry["stream"] for entry in json.loads(impact)["lost"]}
+        return lost >= expected and any(event["check"] == "META_109" for event in operator.events)
+
+    await (fill_disks(operator, ALL) if deletes_log_when_full(operator) else reload_without_jetstream(operator))
+    await expect_warning(operator)
+    # A new group on 2.10 can leave a server out, which then keeps its orphans until the next restart.
+    await until("the restart deletes every stream", restart_deletes_all)
+    await until("META_109 reports every stream", is_reported, 30)
+    acknowledged = sum(len(numbers) for it in application.streams for numbers in it.acknowledged.values())
+    unread = sum(sum(it.lost().values()) for it in application.streams)
+    operator.notes.append(f"the restart deleted every stream: {acknowledged} messages acknowledged, {unread} missing")
+    application.forget()
+    for stream in operator.streams():
+        stream.is_paused = True
+        await application.create(stream)
+        stream.is_paused = False
+
+
+META_LOG_RECIPES = {
+    "all-full": Recipe(full_disks, streams=FILE_STREAMS, disks=ALL),
+    "two-full": Recipe(partial(full_disks, full=("s2", "s3")), streams=FILE_STREAMS, disks=("s2", "s3")),
+    "bad-reload": Recipe(bad_reload, streams=FILE_STREAMS),
+    "just-restart": Recipe(ignore_the_warning, streams=FILE_STREAMS, disks=ALL),
+}
