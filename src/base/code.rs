@@ -7,6 +7,7 @@ pub(crate) const META_101: &str = "META_101";
 pub(crate) const META_103: &str = "META_103";
 pub(crate) const META_104: &str = "META_104";
 pub(crate) const META_105: &str = "META_105";
+pub(crate) const META_106: &str = "META_106";
 pub(crate) const META_107: &str = "META_107";
 pub(crate) const SERVER_008: &str = "SERVER_008";
 pub(crate) const META_108: &str = "META_108";

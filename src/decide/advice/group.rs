@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::condition::for_condition;
 use super::meta_log::warn_first;
-use super::{Advice, instruct, list, raft, run};
+use super::{Advice, instruct, list, raft, run, run_metawatch};
 use crate::base::name::{Name, join_some};
 use crate::decide::check::CauseKind;
 use crate::decide::check::clusters::describe;
@@ -108,6 +108,19 @@ pub(super) fn with_partition_step(group: &GroupView, mut steps: Vec<Advice>) -> 
     steps
 }
 
+/// Begins the advice for a lost quorum with saving the stores of the peers that cannot write. The usual steps are
+/// about missing peers, so they remain only if there are any.
+pub(super) fn with_copy_step(group: &GroupView, mut steps: Vec<Advice>) -> Vec<Advice> {
+    if group.size.is_some_and(|size| group.answering >= size) {
+        steps = vec![do_not_remove_peers()];
+    }
+    steps.retain(|step| !step.is_rescue());
+    let action = "copy the store of each server that cannot write before you unmount a disk, reboot or delete a \
+                  pod, or streams can lose their latest messages. Follow these steps";
+    steps.insert(0, run_metawatch(action, "explain several-disks"));
+    steps
+}
+
 /// Warns against removing peers, because a removal cannot be committed without a quorum.
 fn do_not_remove_peers() -> Advice {
     instruct("do not remove peers now. Without a quorum, a removal does not help and makes recovery harder")
@@ -144,9 +157,9 @@ fn for_outage(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
     match cause {
         CauseKind::Renamed => vec![
             instruct(
-                "if the servers were renamed, give all of them their old names back, and the meta group \
-                 will recover. Then restore the streams, because a server deletes its streams when it \
-                 starts under a new name",
+                "if the servers were renamed, copy their stores and give all of them their old names back, so \
+                 that the meta group can recover. Then restore the streams, because a server deletes its \
+                 streams when it starts under a new name",
             ),
             instruct(
                 "to change a name later, add a new server and retire the old one. See \"Retiring a server\" \

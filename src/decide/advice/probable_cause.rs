@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use super::group::{check_own_routes, with_partition_step};
+use super::group::{check_own_routes, with_copy_step, with_partition_step};
 use super::meta_log::{may_have_disabled_peers, warn_first};
 use super::store::{
     for_broken_assets, for_full_memory, for_incomplete_replicas, for_lost_messages, for_lost_streams,
-    for_stuck_election, for_unassigned_replicas,
+    for_stuck_election, for_unassigned_replicas, keep_the_leader,
 };
 use super::{
     Advice, GroupCase, PeerCase, for_disagreement, for_group, instruct, list, peer, raft, run, run_metawatch,
     supercluster,
 };
+use crate::base::code;
 use crate::base::name::{Name, join_some};
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, ProbableCause, Subject, Verdict};
@@ -39,6 +40,9 @@ pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContex
     let can_rescue = versions.all(|load| has_rescue(load.version.as_str()));
     let mut steps = on_any_version(check_result, context);
     steps.retain(|step| can_rescue || !step.is_rescue());
+    if check_result.has_write_errors {
+        steps = with_copy_step(context.group, steps);
+    }
     let is_group_down = check_result.peer.is_none() && check_result.about() == Subject::Membership;
     // Steps about a partition may have been inserted above the warning.
     let needs_warning = steps.iter().any(Advice::is_restart_warning)
@@ -82,7 +86,10 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::AllWereDown => for_total_outage(),
         ProbableCause::StopsBlocked => vec![
             run_metawatch("list what blocks the stop, and repair it", "ok-to-stop --any"),
-            instruct("if a restart will fix it, restart only the faulty server, by hand"),
+            instruct(
+                "if a restart will fix it, restart only the faulty server, by hand. If it cannot write, first \
+                 copy its store as in `metawatch explain write-error`",
+            ),
         ],
         ProbableCause::CannotWrite => for_write_error(&name),
         ProbableCause::WithoutRoutes => for_lost_routes(&name),
@@ -106,6 +113,9 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         }
         ProbableCause::Plain(CauseKind::GroupUnheard) => {
             [by_cause(), vec![retire(&context.group.key)]].concat()
+        }
+        ProbableCause::Plain(CauseKind::Behind) if check_result.check == code::META_106 => {
+            [vec![keep_the_leader(&name)], by_cause()].concat()
         }
         ProbableCause::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),
         ProbableCause::Busy => for_busy(&name),

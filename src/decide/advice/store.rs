@@ -68,6 +68,14 @@ pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
     ]
 }
 
+/// Warns that a server only seems to be behind if another replica has kept outdated messages.
+pub(super) fn keep_the_leader(name: &str) -> Advice {
+    instruct(format!(
+        "if a stream's leader is behind too, the replica that is ahead is outdated, so do not move the leader or \
+         restart {name}. See `metawatch explain META_106`"
+    ))
+}
+
 /// Returns the advice for streams whose messages are gone.
 pub(super) fn for_lost_messages() -> Vec<Advice> {
     vec![
@@ -77,8 +85,8 @@ pub(super) fn for_lost_messages() -> Vec<Advice> {
         ),
         instruct("recreate any consumer that is ahead of its stream. See `metawatch explain META_109`"),
         instruct(
-            "if a stream uses file storage, check `store_dir` and the log of its server. Restoring a backup \
-             means deleting the stream first, so back up its new messages before that",
+            "if a stream uses file storage, check `store_dir` and the log of its server. Do not delete a \
+             stream to restore a backup, but follow `metawatch explain late-restore`",
         ),
         instruct(
             "use R3 for streams that must survive the loss of a server. That triples their size in the \
@@ -132,7 +140,7 @@ pub(super) fn for_stuck_election(
     advice.extend([
         instruct(format!(
             "look at the logs and disks of {names}. A peer cannot vote if its store directory was deleted, \
-             or is full or read-only"
+             or is full or read-only. Before you repair a disk, read `metawatch explain several-disks`"
         )),
         instruct(
             "do not empty a store directory or remove a peer now, because it may hold the last copy of the \

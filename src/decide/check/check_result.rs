@@ -40,6 +40,8 @@ pub(crate) struct CheckResult {
     pub(crate) is_flapping: bool,
     /// Whether fewer peers of the group respond than a quorum needs.
     pub(crate) lacks_quorum: bool,
+    /// For a lost quorum: whether any responding peer cannot write its meta log.
+    pub(crate) has_write_errors: bool,
 }
 
 /// The state of a planned stop. All states except `InGrace` are critical.
@@ -104,6 +106,7 @@ impl From<Finding> for CheckResult {
             rules_out_critical: false,
             is_flapping: false,
             lacks_quorum: false,
+            has_write_errors: false,
         }
     }
 }

@@ -111,6 +111,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     if verdict == Verdict::Fault {
         problem.grounds = Some(if short.is_some() { Grounds::Reported } else { Grounds::Observed });
         problem.since = since;
+        result.has_write_errors = !unable_to_write(group, context).is_empty();
     }
     result.problem = problem.into();
     if let Some((probable_cause, because)) = cause {
@@ -226,6 +227,7 @@ pub(crate) fn conclude_early(
     let (probable_cause, because) = as_seen_from_our_server(without_a_leader(group, streak), group, context);
     check_result.explain(probable_cause, because);
     super::supercluster::attribute_lost_quorum(&mut check_result, group, context);
+    check_result.has_write_errors = !unable_to_write(group, context).is_empty();
     check_result.is_impact_local = check_result.attribution.is_some();
     Some(check_result.since(Some(streak.since)))
 }

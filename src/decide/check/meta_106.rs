@@ -3,12 +3,13 @@
 
 use super::level::fault;
 use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
+use crate::base::code;
 use crate::base::code::META_001;
 use crate::decide::catch_up::CatchUp;
 use crate::observe::view::{Answer, GroupView};
 
 pub(super) const CHECK: Check = Check {
-    code: "META_106",
+    code: code::META_106,
     title: "NATS Replica Catch-up Stalled",
     category: "Health",
     severity: Severity::Warning,

@@ -53,7 +53,10 @@ impl AssetDecision {
     ) -> Self {
         let (evidence, mut decision) = (AssetEvidence { group, snapshots }, GateDecision::default());
         let (mut uncounted, mut new_streams) = (BTreeSet::new(), 0);
+        let mut cannot_write: BTreeSet<PeerId> =
+            stopping.iter().copied().filter(|peer| snapshots.cannot_write(*peer).is_some()).collect();
         for asset in snapshots.assets() {
+            cannot_write.extend(asset.members(ReplicaState::cannot_write));
             let remaining = RemainingReplicas::of(&asset, evidence, &stopping);
             let is_ignored = stop.ignore.iter().any(|text| snapshots.is_named(asset.key, text));
             let counts = remaining.is_touched && !is_ignored;
@@ -77,6 +80,9 @@ impl AssetDecision {
             };
             list.push(remaining.describe(evidence));
         }
+        decision
+            .notes
+            .extend(cannot_write.intersection(&stopping).map(|peer| copy_first(&group.label_of(*peer))));
         let listed = snapshots.earlier.began;
         let failure = snapshots.failures().next();
         decision.record(EvidenceKind::Replicas, failure.map_or(Ok(listed), |why| Err(why.clone())));
@@ -100,6 +106,14 @@ impl AssetDecision {
         }
         Self { stopping, decision, uncounted }
     }
+}
+
+/// The stop of a server that cannot write is allowed, but the repair that follows can discard the page cache.
+fn copy_first(server: &str) -> String {
+    format!(
+        "{server} cannot write, so copy its store before you unmount its disk, reboot or delete its pod, or R1 \
+         streams can lose their latest messages. See `metawatch explain write-error`"
+    )
 }
 
 /// The state that a stream or consumer would be in after the stop.

@@ -275,6 +275,35 @@ fn write_error_on_leader_blocks_stopping_other_servers() {
         ask(2).meta[0].because,
         ["its leader s1 cannot write (node write error: read-only file system)"]
     );
+    assert_eq!(
+        [1, 2].map(|server| ask(server).notes.concat().contains("explain write-error")),
+        [true, false]
+    );
+}
+
+#[test]
+#[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
+fn stop_of_a_replica_with_a_write_error_advises_a_copy() {
+    let ask = |server| {
+        let evidence = fixture::gather(&mut orders(), &stop(&[server]), |cluster, request| match request {
+            GateRequest::Lists(snapshot, targets, _) => {
+                *snapshot = cluster.snapshot(snapshot.clone(), targets);
+                for target in targets.iter().filter(|target| target.name.as_str() == "s3") {
+                    let groups = json!({"AKEY": {"ORDERS": {"size": 3, "wal_error": {"Err": 30}}}});
+                    let reply = json!({"server": {"id": target.run}, "data": groups}).to_string();
+                    snapshot.add_voters(
+                        target,
+                        ["AKEY".into()],
+                        ApiReply::read(reply.as_bytes()).map(|it| vec![it]),
+                    );
+                }
+            }
+            other => fixture::answer(cluster, other),
+        });
+        let decision = evidence.decision(&stop(&[server]));
+        (decision.safety(), decision.notes.concat().contains("explain write-error"))
+    };
+    assert_eq!([ask(3), ask(2)], [(Safe, true), (Unsafe, false)]);
 }
 
 #[test]

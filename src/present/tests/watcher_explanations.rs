@@ -232,6 +232,30 @@ fn lowering_quorum_is_advised_only_from_nats_2_15() {
     }
 }
 
+/// `check` shows only the advice for the lost quorum, so that must not skip the copy.
+#[test]
+fn lost_quorum_with_write_errors_advises_a_copy() {
+    let errors = "s2 replies RAFTZ with a write error; s3 replies RAFTZ with a write error";
+    for then in ["s1 says s2 lost 20s; s1 says s3 lost 20s", "nobody leads"] {
+        let alerts = System::on("2.15", &[(2, errors), (30, then)]).alerts();
+        let advice = &alerts.iter().find(|alert| alert.check == "META_006").unwrap().explanation.advice;
+        assert_eq!(advice[0].command.as_deref(), Some("metawatch explain several-disks"), "{advice:?}");
+        assert!(
+            !advice.iter().any(|it| it.is_rescue() || it.action.contains("missing servers")),
+            "{advice:?}"
+        );
+    }
+    let stuck = System::after(&[(30, "nobody leads")]).alerts().remove(0).explanation.advice;
+    assert!(json!(stuck).to_string().contains("explain several-disks"), "{stuck:?}");
+}
+
+/// `doctor` lists no streams, so it cannot know what a failure would cost.
+#[test]
+fn doctor_promises_no_fault_tolerance() {
+    let items = crate::tools::doctor::judge::groups(System::after(&[]).watcher.assessment().step);
+    assert_eq!(items[0].text, "default, leader s1: 3 of 3 peers online");
+}
+
 #[test]
 fn removal_advice_warns_of_consumer_resets_before_nats_2_15() {
     for (version, warns) in [("2.10", true), ("2.14", true), ("2.15", false)] {

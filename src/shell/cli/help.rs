@@ -97,8 +97,9 @@ Examples:
 Use the same flags and environment variables as for `run`.
 It reports each missing permission, and ends with a configuration block to paste:
   warning  permission  no permission to publish to $SYS.REQ.SERVER.PING.STATSZ:
-                       a crash is critical after about 5 s instead of 3 s, and
-                       the loss of a leader is noticed later
+                       a hung disk pages nobody, a crash is critical after about
+                       5 s instead of 3 s, and the loss of a leader is noticed
+                       later
            add         \"$SYS.REQ.SERVER.PING.STATSZ\" to publish
 
 It sends nothing to subscribers unless you add --test-alert, and does not affect running watchers.

@@ -217,7 +217,13 @@ pub fn groups(step: &Step) -> Vec<Item> {
 
 fn group(group: &GroupView, step: &Step) -> Item {
     let impact = check::impact(group, &step.findings);
-    let online = event::peers_online(group, impact);
+    // `doctor` lists no streams, so it cannot promise that the group tolerates a failure.
+    let has_spare_peers = impact.failures_left > Some(0);
+    let online = if has_spare_peers {
+        event::peers_online_briefly(group, impact)
+    } else {
+        event::peers_online(group, impact)
+    };
     let healthy = check::of_group(&step.findings, &group.key).iter().all(|finding| finding.verdict.is_well());
     match &group.authority {
         Some(leader) => {

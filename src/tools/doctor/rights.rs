@@ -86,7 +86,8 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
         (
             Importance::Useful,
             request(&at("PING.STATSZ"), at("PING.STATSZ")),
-            "a crash is critical after about 5 s instead of 3 s, and the loss of a leader is noticed later",
+            "a hung disk pages nobody, a crash is critical after about 5 s instead of 3 s, and the loss of a \
+             leader is noticed later",
         ),
         (
             Importance::Useful,

@@ -137,6 +137,7 @@ fn missing_permission_is_reported_with_severity_and_fix() {
         assert!(item.text.contains(subject), "{item:?}");
     }
     assert_eq!(of("$SYS.REQ.SERVER.*.STATSZ").tried, "$SYS.REQ.SERVER.NABC.STATSZ");
+    assert!(of("$SYS.REQ.SERVER.PING.STATSZ").judge(&Tried::Refused).text.contains("hung disk"));
     // A separate alert connection also needs an inbox and, in core mode, the request that confirms delivery.
     let count = |connection, confirms_delivery| {
         rights::of_alerts(connection, "_INBOX", "metawatch", confirms_delivery).len()

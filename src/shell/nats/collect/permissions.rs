@@ -105,7 +105,7 @@ impl Permissions {
                 subject,
                 hint = "allow the user to publish to \"$SYS.REQ.SERVER.PING.STATSZ\" and \"$SYS.REQ.SERVER.*.STATSZ\"",
                 "no permission to request STATSZ, so a crash will page after about 5 s instead of 3 s, \
-                 and a lost leader will be detected later",
+                 a lost leader will be detected later, and a hung disk may page nobody",
             ),
             Permission::Advisories => tracing::info!(
                 subject,

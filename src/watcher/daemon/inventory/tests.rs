@@ -264,6 +264,7 @@ fn replica_that_stops_catching_up_raises_warning() {
     assert_eq!((quiet, watcher.report().catch_up[&PeerId::of_server("s3")].percent), (vec![], 50));
     let [stalled] = &watcher.run(60)[..] else { panic!("one warning") };
     assert_eq!((&stalled["check"], &stalled["severity"]), (&json!("META_106"), &json!("warning")));
+    assert!(stalled["advice"][0].to_string().contains("do not move the leader"), "{stalled}");
     watcher.cluster.changes.clear();
     assert_eq!(watcher.run(40)[0]["state"], "resolved");
     assert!(watcher.report().catch_up.is_empty());

@@ -39,6 +39,7 @@ fn warns_after_ten_minutes_of_blocked_stops() {
     assert_eq!((&event["check"], &event["severity"]), (&json!("META_110"), &json!("warning")));
     assert_eq!(event["summary"], "c: restarts are blocked by APP/ORDERS.");
     assert_eq!(event["cause"]["because"][1], "APP/ORDERS: s3 is at sequence 240 of 1000");
+    assert!(event["advice"].to_string().contains("explain write-error"), "{event}");
     assert_eq!(probe(&mut watcher, 1_000, 1)[0]["reason"], "recovered");
 }
 
