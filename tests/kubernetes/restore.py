@@ -68,7 +68,7 @@ async def copy_a_stopped_store(site):
 async def restore_a_store(site):
     """The server stays stopped until its store is back, and no other server restarts."""
     run = functools.partial(run_on, site)
-    _, copy, stop, mount, put_back, start = commands_of("pod-restore")
+    _, copy, stop, mount, save, put_back, start = commands_of("pod-restore")
     volume = site.folder / SERVER
     await site.install_guard()
     await site.reconnect_without(SERVER)
@@ -85,6 +85,7 @@ async def restore_a_store(site):
     await asyncio.sleep(15)
     assert site.uids() == uids and site.processes[SERVER].returncode is not None
     assert not await site.may_evict("nats-0")
+    await run(save)
     await run(put_back)
     assert files(volume / "jetstream") == saved
     await run(start)

@@ -715,6 +715,8 @@ async def give_the_names_back(operator: Operator) -> list[str]:
         return bool(re.search(r"\d online, (.* responding, )?quorum ", view)) and "META_006" not in view
 
     await operator.stop_all()
+    for name in ALL:
+        await operator.servers.run(f"cp -a {name} {name}-saved && diff -rq {name} {name}-saved")
     await operator.start_all()
     # The first leader can count a new name that was never committed, and then steps down after 10 seconds.
     await operator.application.insist("INFO")

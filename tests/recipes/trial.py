@@ -16,16 +16,22 @@ from pathlib import Path
 from typing import Any
 
 from application import Application, Stream, connect
+from bad_copies import BAD_COPY_RECIPES
 from disks import Disk
 from domains import DOMAIN_RECIPES
 from meta_log import META_LOG_RECIPES
+from msgid_mismatch import MSGID_RECIPES
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 from recipes import RECIPES, Operator, Recipe
 from servers import Failed, Servers, until
+from snapshots import SNAPSHOT_RECIPES
 from write_errors import WRITE_ERROR_RECIPES
 
-ALL_RECIPES = RECIPES | DOMAIN_RECIPES | WRITE_ERROR_RECIPES | META_LOG_RECIPES
+ALL_RECIPES = {
+    **RECIPES, **DOMAIN_RECIPES, **WRITE_ERROR_RECIPES, **BAD_COPY_RECIPES, **MSGID_RECIPES, **META_LOG_RECIPES,
+    **SNAPSHOT_RECIPES,
+}
 # How Go writes a time that is not set.
 ZERO_TIME = "0001-01-01T00:00:00Z"
 

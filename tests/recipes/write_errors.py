@@ -76,10 +76,10 @@ async def repair(operator: Operator, server: str, restored: tuple[str, ...] = ("
     await servers.stop(server)
     if await servers.run(f"find {server}/jetstream -newer {backup}/began"):
         raise Failed(f"{server} has written to a read-only disk")
+    await servers.run(f"diff -rq {server}/jetstream {backup}/jetstream")
     await asyncio.to_thread(Disk(servers.store(server)).repair)
-    await servers.run(f"mkdir {backup}/repaired")
-    for path in restored:
-        await servers.run(f"mv {server}/{path} {backup}/repaired && cp -a {backup}/{path} {server}/{path}")
+    for number, path in enumerate(restored):
+        await servers.run(f"mv {server}/{path} {backup}/repaired{number} && cp -a {backup}/{path} {server}/{path}")
     await servers.start(server)
 
 
@@ -114,31 +114,6 @@ async def one_read_only_disk(operator: Operator, restores_only_r1: bool = False)
     r1_streams = tuple(f"jetstream/APP/streams/{stream.name}" for stream in operator.streams(replicas=1))
     await repair(operator, "s3", r1_streams if restores_only_r1 else ("jetstream",))
     await finish(operator)
-
-
-async def restore_after_the_start(operator: Operator) -> None:
-    """On Kubernetes, the server starts before anyone can put the copy back."""
-    servers, r1_streams = operator.servers, operator.streams(replicas=1)
-    await fail_and_save(operator, ("s3",))
-    for stream in r1_streams:
-        stream.is_paused = True
-    await operator.gate("s3 --keep-messages")
-    await repair(operator, "s3", restored=())
-    await finish(operator)
-    await servers.run("cp -a s3-saved standalone")
-    url, missing = await servers.start_alone("standalone"), 0
-    for stream in r1_streams:
-        await servers.insist(f"nats --server {url} stream info {stream.name}")
-        saved = json.loads(await servers.run(f"nats --server {url} stream info {stream.name} --json", "app"))["state"]
-        live = (await operator.application.insist(f"STREAM.INFO.{stream.name}"))["state"]
-        if live["last_seq"] < saved["last_seq"]:
-            missing += saved["last_seq"] - live["last_seq"]
-            await servers.run(f"nats --server {url} stream backup {stream.name} {stream.name}", "app")
-            # On a loaded 2.12.8 cluster, a restore can fail with "no responders" and leave the stream's name in use.
-            await servers.insist(f"nats stream rm {stream.name} --force; nats stream restore {stream.name}", "app")
-        stream.is_paused = False
-    await servers.stop("standalone")
-    operator.notes.append(f"{missing} messages were only in the copy")
 
 
 async def may_stop(operator: Operator, server: str) -> bool:
@@ -216,7 +191,6 @@ async def all_writes_fail_briefly(operator: Operator) -> None:
 WRITE_ERROR_RECIPES = {
     "read-only": Recipe(one_read_only_disk, streams=STREAMS, disks=("s3",)),
     "read-only-r1": Recipe(partial(one_read_only_disk, restores_only_r1=True), streams=STREAMS, disks=("s3",)),
-    "read-only-late": Recipe(restore_after_the_start, streams=STREAMS, disks=("s3",)),
     "two-read-only": Recipe(several_read_only_disks, streams=FILE_STREAMS, disks=("s2", "s3")),
     "two-read-only-memory": Recipe(several_read_only_disks, streams=STREAMS, disks=("s2", "s3")),
     "two-read-only-meta": Recipe(

@@ -1,0 +1,65 @@
+"""A restore from volume snapshots of running servers, as in `all-down` and in the runbook for META_106."""
+
+import asyncio
+import signal
+
+from bad_copies import publish, recreate_consumers_ahead
+from recipes import ALL, Operator, Recipe
+from servers import until
+
+STREAM = "LIMITS_file_3"
+RAFT_GROUPS = f"""
+{{ nats stream info {STREAM} -j; nats consumer ls {STREAM} --names | xargs -n 1 nats consumer info {STREAM} -j; }} |
+  jq -r '.cluster.raft_group // empty'
+"""
+
+
+async def restore_snapshots(operator: Operator, order: tuple[str, ...]) -> None:
+    """The snapshot of s3 is the newest. The last server starts once the stream takes messages."""
+    servers, application = operator.servers, operator.application
+    for name in ALL:
+        for _ in range(3000 if name == "s3" else 0):
+            await publish(application, f"{STREAM}.other", b"message")
+        servers.processes[name].send_signal(signal.SIGSTOP)
+        await servers.run(f"cp -a {name} {name}-snapshot")
+        servers.processes[name].send_signal(signal.SIGCONT)
+    await operator.stop_all()
+    await asyncio.sleep(3)
+    application.forget()
+    for name in order:
+        if name == order[-1]:
+            await application.writes_again()
+        await servers.run(f"rm -r {name} && mv {name}-snapshot {name}")
+        await servers.start(name)
+
+
+async def start_the_newest_first(operator: Operator) -> None:
+    await restore_snapshots(operator, ("s3", "s1", "s2"))
+    await operator.gate("--any")
+
+
+async def rebuild_the_replica_ahead(operator: Operator) -> None:
+    servers = operator.servers
+
+    async def is_ahead() -> bool:
+        sequences = {name: it["last_seq"] for name, it in (await operator.replica_states(STREAM)).items()}
+        return len(sequences) == 3 and sequences["s3"] > sequences["s1"] + 1000
+
+    await restore_snapshots(operator, ALL)
+    await asyncio.sleep(20)
+    await until("s3 is ahead of the others", is_ahead)
+    async with operator.protecting_consumers():
+        logs = [f"s3/jetstream/SYS/_js_/{group}" for group in (await servers.run(RAFT_GROUPS, "app")).split()]
+        await operator.gate(f"s3 --keep-messages --ignore APP/{STREAM}")
+        await servers.stop("s3")
+        await servers.run(f"mkdir saved && mv s3/jetstream/APP/streams/{STREAM} {' '.join(logs)} saved")
+        await servers.start("s3")
+        await operator.gate("--any")
+    await asyncio.sleep(10)
+    await recreate_consumers_ahead(operator)
+
+
+SNAPSHOT_RECIPES = {
+    "snapshots": Recipe(start_the_newest_first, streams=(("LIMITS", "file", 3),)),
+    "ahead-of-leader": Recipe(rebuild_the_replica_ahead, since=(2, 11), streams=(("LIMITS", "file", 3),)),
+}
