@@ -84,13 +84,7 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ],
         ProbableCause::MessagesLost => for_lost_messages(),
         ProbableCause::AllWereDown => for_total_outage(),
-        ProbableCause::StopsBlocked => vec![
-            run_metawatch("list what blocks the stop, and repair it", "ok-to-stop --any"),
-            instruct(
-                "if a restart will fix it, restart only the faulty server, by hand. If it cannot write, first \
-                 copy its store as in `metawatch explain write-error`",
-            ),
-        ],
+        ProbableCause::StopsBlocked => for_blocked_stops(),
         ProbableCause::CannotWrite => for_write_error(&name),
         ProbableCause::WithoutRoutes => for_lost_routes(&name),
         // The peer's own "not current" diagnosis would advise waiting, which is wrong once the fault is
@@ -136,6 +130,16 @@ fn retire(group: &Name) -> Advice {
         "if that site is gone for good, restart the watchers one at a time with METAWATCH_RETIRED={}",
         super::shell_quoted(group.as_str())
     ))
+}
+
+fn for_blocked_stops() -> Vec<Advice> {
+    vec![
+        run_metawatch("list what blocks the stop, and repair it", "ok-to-stop --any"),
+        instruct(
+            "if a restart will fix it, restart only the faulty server, by hand. If it cannot write, first \
+                 copy its store as in `metawatch explain write-error`",
+        ),
+    ]
 }
 
 fn for_busy(name: &str) -> Vec<Advice> {
