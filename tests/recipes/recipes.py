@@ -655,6 +655,8 @@ async def rescue(operator: Operator) -> None:
     for name in ("s2", "s3"):
         await operator.servers.insist(f"nats server cluster peer-remove {name} --force", "admin")
     await operator.application.writes_again()
+    # Just after the removal, a consumer that will stay down can still answer.
+    await asyncio.sleep(30)
     for stream in operator.streams():
         for name, config in stream.consumer_configs.items():
             if config["num_replicas"] == 1 and not await operator.application.ask(f"CONSUMER.INFO.{stream.name}.{name}"):
