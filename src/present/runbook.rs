@@ -69,7 +69,7 @@ impl RunbookEntry {
             format!(
                 "{}\n{}",
                 style.paint(Tone::Strong, heading),
-                markdown::render(markdown, columns, link_text)
+                markdown::render(markdown, style, columns, link_text)
             )
         };
         let general = self.body.split("\n### ").next().unwrap_or_default();
@@ -216,6 +216,23 @@ mod tests {
                 "markup is left:\n{text}"
             );
             assert!(text.lines().all(|line| line.chars().count() <= 80), "too wide:\n{text}");
+        }
+    }
+
+    #[test]
+    fn warnings_are_bold_on_a_terminal() {
+        let meta_log = entries().find(|entry| entry.code == "meta-log").unwrap();
+        let text = meta_log.text(None, Style::new(true), 100);
+        assert!(text.contains("\n  \u{1b}[1mDon't restart or reload the servers, free space"), "{text}");
+        for entry in entries() {
+            for (cause, plain) in printed(entry) {
+                let styled = entry.text(cause, Style::new(true), 80);
+                // A pager or `grep` shows single lines, so each one must end its own bold text.
+                let is_closed =
+                    |line: &str| line.matches("\u{1b}[1m").count() == line.matches("\u{1b}[0m").count();
+                assert!(styled.lines().all(is_closed), "{styled}");
+                assert_eq!(styled.replace("\u{1b}[1m", "").replace("\u{1b}[0m", ""), plain);
+            }
         }
     }
 

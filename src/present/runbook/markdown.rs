@@ -1,15 +1,22 @@
-//! Renders the small subset of Markdown that the runbook uses as plain text.
+//! Renders the small subset of Markdown that the runbook uses as text for a terminal.
 
-use crate::present::text::style::wrapped;
+use crate::present::text::style::{Style, Tone, wrapped};
 
 /// A non-breaking space. It keeps an inline command on one line during wrapping, so that the command can be
 /// copied.
 const UNBROKEN: &str = "\u{a0}";
+/// Stands for `**` during wrapping, because it has no width.
+const BOLD: &str = "\u{2060}";
 const MARGIN: usize = 2;
 
 /// Wraps paragraphs and list items, each of which is one line of Markdown. Code blocks are never wrapped, so
 /// that they can be copied. `link` turns the text and target of a link into plain text.
-pub(super) fn render(markdown: &str, columns: usize, link: impl Fn(&str, &str) -> String) -> String {
+pub(super) fn render(
+    markdown: &str,
+    style: Style,
+    columns: usize,
+    link: impl Fn(&str, &str) -> String,
+) -> String {
     let mut text = String::new();
     let mut is_code = false;
     for line in markdown.trim().lines() {
@@ -23,14 +30,27 @@ pub(super) fn render(markdown: &str, columns: usize, link: impl Fn(&str, &str) -
         } else {
             let (marker, words) = content.split_at(list_marker_len(content));
             let indent = MARGIN + line.len() - content.len() + marker.len();
-            let words = with_unbroken_commands(&replace_links(words, &link).replace("**", ""));
+            let words = with_unbroken_commands(&replace_links(words, &link).replace("**", BOLD));
+            let mut is_bold = false;
             for (at, row) in wrapped(&words, columns.saturating_sub(indent)).iter().enumerate() {
                 let marker = if at == 0 { marker } else { "" };
-                text += &format!("{marker:>indent$}{}\n", row.replace(UNBROKEN, " "));
+                text += &format!(
+                    "{marker:>indent$}{}\n",
+                    painted(&row.replace(UNBROKEN, " "), style, &mut is_bold)
+                );
             }
         }
     }
     text
+}
+
+/// Shows the bold parts of one row. `is_bold` says whether a bold part continues from the previous row.
+fn painted(row: &str, style: Style, is_bold: &mut bool) -> String {
+    let parts = row.split(BOLD).enumerate().map(|(at, part)| {
+        *is_bold ^= at > 0;
+        if *is_bold { style.paint(Tone::Strong, part) } else { part.to_owned() }
+    });
+    parts.collect()
 }
 
 /// Returns the anchor that GitHub gives a heading.
@@ -71,7 +91,7 @@ mod tests {
     use super::*;
 
     fn narrow(markdown: &str) -> String {
-        render(markdown, 22, |words, target| format!("{words} <{target}>"))
+        render(markdown, Style::new(false), 22, |words, target| format!("{words} <{target}>"))
     }
 
     #[test]
