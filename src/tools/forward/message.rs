@@ -11,7 +11,6 @@ use crate::base::name::{printable, shortened};
 use crate::base::rejection::Rejection;
 use crate::decide::advice::Advice;
 use crate::decide::asset_text::describe_asset_counts;
-use crate::decide::check::attribution::Attribution;
 use crate::decide::impact::AssetImpact;
 use crate::publish::event::explain_command;
 use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
@@ -171,8 +170,10 @@ impl Message {
     /// Returns the runbook topic for this alert. The topic can't always be derived from the event's `cause`,
     /// so the `explain` field is read too.
     fn topic(&self) -> &str {
-        let own = self.event["explain"].as_str().and_then(|command| command.rsplit(' ').next());
-        own.filter(|topic| Attribution::TOPICS.contains(topic)).unwrap_or(&self.cause)
+        let command = explain_command(&self.check, None);
+        let own = self.event["explain"].as_str().and_then(|it| it.strip_prefix(&command)?.strip_prefix(' '));
+        own.filter(|topic| topic.chars().all(|it| it.is_ascii_lowercase() || it == '_'))
+            .unwrap_or(&self.cause)
     }
 
     /// Returns the lines below the headline. The advice comes last, because it can be so long that a chat

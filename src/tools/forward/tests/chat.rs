@@ -125,3 +125,19 @@ fn restart_warning_reaches_each_receiver_despite_long_details() {
         assert!(body.contains(&advice_text(&warning)), "{body}");
     }
 }
+
+#[test]
+fn help_line_has_the_topic_of_the_event() {
+    for (explain, help) in [
+        (json!("metawatch explain META_001 cannot_write"), "META_001 cannot_write"),
+        (json!("metawatch explain META_001 gateway_cut_off"), "META_001 gateway_cut_off"),
+        // Older watchers send no such field, and text that isn't a topic must not end up in a command.
+        (json!(null), "META_001 crashed"),
+        (json!("metawatch explain META_001"), "META_001 crashed"),
+        (json!("metawatch explain META_001 x; reboot"), "META_001 crashed"),
+    ] {
+        let event = event_with(1, &json!({"explain": explain, "cause": {"kind": "crashed", "because": []}}));
+        let text = Message::of(&event.to_string()).for_slack();
+        assert!(text.contains(&format!("Help: metawatch explain {help}")), "{text}");
+    }
+}
