@@ -76,6 +76,8 @@ pub(crate) struct ReportingServer {
     pub(crate) totals: (u64, u64),
     /// Whether the server knows a meta leader. If not, it may not have created all its assigned assets yet.
     pub(crate) has_meta_leader: bool,
+    /// Whether the server leads a meta group of one peer, as after a rescue.
+    pub(crate) is_only_peer: bool,
     pub(crate) raftz: RaftzSupport,
     pub(crate) reached_limits: ReachedLimits,
     /// The server's JetStream accounts; `None` if the server was not asked to list its streams.
@@ -83,7 +85,8 @@ pub(crate) struct ReportingServer {
 }
 
 /// The storage limits that a server has reached. It then rejects messages for every stream of that storage
-/// type.
+/// type, and the Raft nodes whose logs have that type ignore their leaders and don't campaign (nats-server
+/// `server/raft.go`, `outOfResources`; 2.10.25 to 2.15.4).
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReachedLimits {
     pub(super) files: bool,
@@ -142,6 +145,9 @@ pub(super) struct StreamSettings {
     /// Whether the stream uses memory storage. For a consumer, true if its position is kept in memory and
     /// could be lost even though the stream survives.
     pub(super) in_memory: bool,
+    /// Whether the messages and the Raft log are in memory; `None` if the configuration is unknown. A consumer
+    /// has its stream's storage type, unless it sets `mem_storage`.
+    pub(super) log_in_memory: Option<bool>,
     pub(super) is_mirror: bool,
     /// Whether the stream has an age, size or count limit. Servers enforce limits and apply changed limits at
     /// different moments, so healthy replicas can have different first sequences.
@@ -179,6 +185,8 @@ pub(super) struct Replica {
     /// An activity counter that grows at least as fast as the Raft log. It counts a stream's stored and
     /// removed messages, or a consumer's deliveries and acks.
     pub(super) work: u64,
+    /// How far a consumer has got: its deliveries, its last delivered stream sequence and its ack floor.
+    pub(super) position: [u64; 3],
 }
 
 /// A replica as it appears in another server's replica list.

@@ -60,7 +60,7 @@ pub(crate) enum ReplicaState {
     WriteFailed,
     /// The replica's Raft node has stopped. Before 2.14, this can be the only symptom of a write error.
     Stopped,
-    /// The server has reached its limit for the stream's storage type. The replica may also be behind.
+    /// The server has reached its limit for the asset's storage type. The replica may also be behind.
     Full,
     /// The replica's last sequence is below what another replica had in the earlier snapshot. The leader's
     /// `lag` does not show this.
@@ -83,6 +83,9 @@ pub(crate) struct JudgedReplica {
     pub(crate) sequence: u64,
     /// How many messages the replica is missing, if it is behind or has a gap.
     pub(crate) missing: u64,
+    /// Whether another replica of a consumer with memory storage has a later position. Without a leader,
+    /// nothing else shows that a restart has emptied this one.
+    pub(crate) has_earlier_position: bool,
     /// Whether the replica leads or keeps up with the leader. This can be true despite a gap.
     pub(crate) keeps_up: bool,
     /// Whether the replica votes but cannot become leader, as on a leaf node with `jetstream_cluster_migrate`
@@ -128,6 +131,8 @@ pub(crate) struct JudgedAsset<'a> {
     /// Whether another stream mirrors or sources this stream.
     pub(crate) is_origin: bool,
     pub(crate) in_memory: bool,
+    /// Whether a restart empties a replica. Unlike `in_memory`, this includes all consumers of a memory stream.
+    pub(crate) log_in_memory: bool,
     /// Whether the stream holds messages or is being written to. Always true for a consumer, which has a
     /// position to lose.
     pub(crate) has_messages: bool,
@@ -243,7 +248,9 @@ impl<'a> Evidence<'a> {
         // Cap the sequence that replicas must have reached, because the stream may have been recreated with a
         // lower sequence since the earlier snapshot.
         let target = highest(before, settings).min(sequence);
-        let is_replicated = members.len().max(settings.replicas) > 1;
+        // The only peer of a meta group runs its streams without Raft nodes, whatever their replica count.
+        let is_alone = |peer| latest.servers.get(peer).is_some_and(|server| server.is_only_peer);
+        let is_replicated = members.len() > 1 || (settings.replicas > 1 && !members.iter().any(is_alone));
         let leader = leader_of(asset, is_replicated);
         let comparison = Comparison::of(before, asset, latest.began.since(earlier.began));
         let judge = |peer| (peer, self.replica(peer, leader, target, comparison.gap(peer), is_replicated));
@@ -277,6 +284,7 @@ impl<'a> Evidence<'a> {
             is_mirror: settings.is_mirror,
             is_origin: earlier.is_origin(key),
             in_memory: settings.in_memory,
+            log_in_memory: settings.log_in_memory == Some(true),
             has_messages: holds_messages || sequence > target || key.consumer.is_some(),
             created_ns: asset.created_ns,
             listed_ns: asset.listed_ns,
@@ -294,7 +302,14 @@ impl<'a> Evidence<'a> {
         let Some(own) = self.asset.replica(peer) else {
             let answers = self.latest.servers.contains_key(&peer);
             let state = if answers { ReplicaState::Missing } else { ReplicaState::Offline };
-            return JudgedReplica { state, sequence: 0, missing: 0, keeps_up: false, is_observer: false };
+            return JudgedReplica {
+                state,
+                sequence: 0,
+                missing: 0,
+                has_earlier_position: false,
+                keeps_up: false,
+                is_observer: false,
+            };
         };
         let fault = self.fault(peer);
         let keeps_up = leader.is_some_and(|leader| {
@@ -316,25 +331,28 @@ impl<'a> Evidence<'a> {
             None => (ReplicaState::Lagging, 0),
         };
         // `Gap` takes precedence over `Full`, because the gap remains after space is freed.
-        let is_full = state.votes() && state != ReplicaState::Gap && self.is_full(peer);
+        let is_at_limit = self.is_at_limit(own);
+        let is_full = state.votes() && state != ReplicaState::Gap && is_at_limit;
         let observed = self.earlier.observers.get(&peer).zip(self.before.raft_group.as_ref());
         JudgedReplica {
             state: if is_full { ReplicaState::Full } else { state },
             sequence: own.sequence,
             missing,
-            keeps_up: keeps_up && !self.is_full(peer),
+            has_earlier_position: self.before.settings.log_in_memory == Some(true)
+                && self.asset.replicas.iter().any(|other| other.position > own.position),
+            keeps_up: keeps_up && !is_at_limit,
             is_observer: observed.is_some_and(|(groups, name)| groups.contains(name)),
         }
     }
 
-    /// Whether the server has reached its limit for this stream's storage type. Always false for a consumer,
-    /// which stores no messages, and for a stream whose configuration is unknown.
-    fn is_full(&self, peer: PeerId) -> bool {
-        let (settings, server) = (self.before.settings, self.latest.servers.get(&peer));
-        let is_at_limit = server.is_some_and(|it| {
-            if settings.in_memory { it.reached_limits.memory } else { it.reached_limits.files }
-        });
-        is_at_limit && self.key.consumer.is_none() && settings.replicas > 0
+    /// Whether a replica has stopped because its server has reached the limit for its storage type. A consumer
+    /// stores no messages, so it stops only if it has a Raft node.
+    fn is_at_limit(&self, own: &Replica) -> bool {
+        let limits = self.latest.servers.get(&own.server).map(|server| server.reached_limits);
+        let is_reached = limits
+            .zip(self.before.settings.log_in_memory)
+            .is_some_and(|(limits, in_memory)| if in_memory { limits.memory } else { limits.files });
+        is_reached && (self.key.consumer.is_none() || own.has_raft_node)
     }
 
     /// Whether the leader cannot write but still has a follower. Before 2.14, such a leader rejects every

@@ -663,6 +663,15 @@ async def rescue(operator: Operator) -> None:
                 await operator.servers.run(f"nats consumer rm {stream.name} {name} --force", "app")
                 request = {"stream_name": stream.name, "config": config}
                 await operator.application.insist(f"CONSUMER.DURABLE.CREATE.{stream.name}.{name}", request)
+    await asyncio.sleep(15)
+    impact = json.loads(await operator.servers.run("metawatch impact --format json 2>/dev/null"))
+    if impact["unavailable"]:
+        raise Failed(f"working streams are reported as unavailable: {impact['unavailable']}")
+    operator.servers.reload_routes(("s1", "s4", "s5"))
+    async with operator.protecting_interest_streams():
+        for name in ("s4", "s5"):
+            await operator.servers.start(name)
+        await operator.gate("--any")
 
 
 async def recreate_consumers(operator: Operator) -> None:
@@ -770,6 +779,8 @@ class Recipe:
     streams: tuple[tuple[str, str, int], ...] = ()
     # The servers whose stores are on their own file systems.
     disks: tuple[str, ...] = ()
+    # JetStream limits that the servers start with, in place of the usual ones.
+    limits: dict[str, str] = field(default_factory=dict)
 
 
 RECIPES = {
@@ -800,7 +811,7 @@ RECIPES = {
     "rejoin": Recipe(rejoin_after_a_removal),
     "rejoin-operator": Recipe(rejoin_after_a_removal, has_operator=True),
     "quorum": Recipe(bring_back_a_quorum, gives_up="SWITCHED_memory"),
-    "rescue": Recipe(rescue, since=(2, 15), servers_left=1),
+    "rescue": Recipe(rescue, since=(2, 15)),
     "consumer-ahead": Recipe(recreate_consumers, replicas=(1,), gives_up="memory"),
     "renamed": Recipe(rename_all_at_once),
     "renamed-rolling": Recipe(rename_one_by_one),

@@ -20,7 +20,7 @@ listen: "{host}:{port}"
 pid_file: "{folder}/{name}.pid"
 lame_duck_grace_period: 1s
 lame_duck_duration: 30s
-jetstream {{ store_dir: "{folder}/{name}", max_memory_store: 256M, max_file_store: 1G{domain} }}
+jetstream {{ store_dir: "{folder}/{name}", {limits}{domain} }}
 {cluster}
 {accounts}
 """
@@ -72,6 +72,7 @@ class Servers:
         self.processes: dict[str, asyncio.subprocess.Process] = {}
         self.accounts = ACCOUNTS
         self.has_operator = False
+        self.limits = {"max_memory_store": "256M", "max_file_store": "1G"}
 
     async def create_operator(self) -> None:
         """Switches to operator mode. Only SYS is preloaded, so APP exists once it has been pushed."""
@@ -94,6 +95,7 @@ class Servers:
         return CONFIGURATION.format(
             name=name, server_name=server_name, folder=self.folder, host=HOST, port=port, cluster=cluster,
             accounts=self.accounts.replace("./jwt", str(self.resolver(name))),
+            limits=", ".join(f"{key}: {value}" for key, value in self.limits.items()),
             domain=self.domain and f", domain: {self.domain}",
         ) + self.leaf_nodes(name)
 

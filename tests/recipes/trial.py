@@ -26,11 +26,12 @@ from nats.aio.msg import Msg
 from recipes import RECIPES, Operator, Recipe
 from servers import Failed, Servers, until
 from snapshots import SNAPSHOT_RECIPES
+from storage_limit import STORAGE_LIMIT_RECIPES
 from write_errors import WRITE_ERROR_RECIPES
 
 ALL_RECIPES = {
     **RECIPES, **DOMAIN_RECIPES, **WRITE_ERROR_RECIPES, **BAD_COPY_RECIPES, **MSGID_RECIPES, **META_LOG_RECIPES,
-    **SNAPSHOT_RECIPES,
+    **SNAPSHOT_RECIPES, **STORAGE_LIMIT_RECIPES,
 }
 # How Go writes a time that is not set.
 ZERO_TIME = "0001-01-01T00:00:00Z"
@@ -123,6 +124,7 @@ async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
         await servers.attempt("timeout 20 nats server cluster step-down --force")
         return False
 
+    servers.limits |= recipe.limits
     if recipe.has_operator:
         await servers.create_operator()
     for name in recipe.servers:

@@ -81,12 +81,12 @@ fn for_full_storage(shown: &str) -> Vec<Advice> {
     vec![
         storage_report(),
         instruct(
-            "delete data that is not needed, or lower the streams' limits (max_bytes, max_age). See \
-             `metawatch explain edit`",
+            "lower max_bytes of the streams whose oldest messages are not needed. At the limit, that takes effect \
+             even if it times out, while a purge can fail. See `metawatch explain SERVER_019`",
         ),
         instruct(format!(
-            "or give {shown} a larger disk and a higher max_file_store. The restart empties its R1 \
-             memory streams, so first read `metawatch explain restart`"
+            "or give {shown} a larger disk and a higher max_file_store. From nats-server 2.12.7, a reload raises \
+             an explicit limit. A restart empties its R1 memory streams, so first read `metawatch explain restart`"
         )),
     ]
 }

@@ -64,7 +64,10 @@ pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
             "if the cluster was shrunk on purpose, lower their replica count. Their consumers can lose \
              messages that way, so follow `metawatch explain scale-down`",
         ),
-        instruct("otherwise add a server that has enough space and the tags that their placement requires"),
+        instruct(
+            "otherwise add a server that has enough space and the tags that their placement requires. Interest \
+             streams lose messages on it unless you first follow `metawatch explain interest`",
+        ),
     ]
 }
 
@@ -100,12 +103,12 @@ pub(super) fn for_full_memory(name: &str) -> Vec<Advice> {
     vec![
         run("see how much memory each server uses", "nats server report jetstream --sort mem"),
         instruct(
-            "delete data that is not needed, or lower the limits of memory streams (max_bytes, max_age). \
-             See `metawatch explain edit`",
+            "lower max_bytes of the memory streams whose oldest messages are not needed. At the limit, that takes \
+             effect even if it times out, while a purge can fail",
         ),
         instruct(format!(
-            "or set a higher max_memory_store on {name}. A restart empties its R1 memory streams, so first \
-             read `metawatch explain restart`"
+            "or set a higher max_memory_store on {name}. From nats-server 2.12.7, a reload raises an explicit \
+             limit. A restart empties its memory replicas, so first read `metawatch explain SERVER_019`"
         )),
     ]
 }

@@ -116,6 +116,40 @@ fn copy_first(server: &str) -> String {
     )
 }
 
+fn is_complete(asset: &JudgedAsset<'_>, own: &JudgedReplica) -> bool {
+    let is_idle = [ReplicaState::Leaderless, ReplicaState::Full].contains(&own.state);
+    (own.state == ReplicaState::InSync || (is_idle && !own.has_earlier_position))
+        && own.sequence >= asset.target
+}
+
+/// Whether every stopping replica is unable to store messages, and the asset has no other kind of fault. A
+/// restart repairs such a replica, and if there are several, one of them has to be stopped first.
+fn is_a_repair(
+    asset: &JudgedAsset<'_>,
+    going: &[(PeerId, JudgedReplica)],
+    staying: &[(PeerId, JudgedReplica)],
+    has_data: bool,
+) -> bool {
+    let [going, mut staying] = [going, staying].map(|replicas| replicas.iter().map(|(_, own)| own));
+    let is_full = |own: &JudgedReplica| own.state == ReplicaState::Full;
+    let cannot_store = |own: &JudgedReplica| is_full(own) || own.state.cannot_write();
+    if going.len() == 0 || !going.clone().all(cannot_store) {
+        return false;
+    }
+    // A replica in memory comes back empty, and a full one can't become the leader that would refill it.
+    let can_refill = staying.clone().any(|own| is_complete(asset, own) && !is_full(own));
+    if asset.log_in_memory && has_data && going.clone().any(is_full) && !can_refill {
+        return false;
+    }
+    // Once the limit has cost the quorum, a replica that is behind can't catch up until a full one restarts.
+    let is_stalled = !asset.log_in_memory
+        && going.clone().all(is_full)
+        && asset.replicas.values().filter(|own| !is_full(own)).count() < quorum(asset.replicas.len());
+    staying.all(|own| {
+        cannot_store(own) || is_complete(asset, own) || (is_stalled && own.state == ReplicaState::Behind)
+    })
+}
+
 /// The state that a stream or consumer would be in after the stop.
 struct RemainingReplicas<'a> {
     asset: &'a JudgedAsset<'a>,
@@ -129,8 +163,6 @@ struct RemainingReplicas<'a> {
     /// Whether the last complete replica stops while a replica with a gap remains, which could then become
     /// leader.
     stops_last_complete_replica: bool,
-    /// Whether every stopping replica is unable to store messages, and the asset has no other kind of fault.
-    /// A restart repairs such a replica, and if there are several, one of them has to be stopped first.
     is_a_repair: bool,
     /// Whether every stopping replica has a gap, while a complete replica and a voting quorum remain. Such a
     /// stop is allowed so that the replicas can be rebuilt. It is also true if the stop affects none of this
@@ -156,10 +188,7 @@ impl<'a> RemainingReplicas<'a> {
         }
         let size = asset.replicas.len().max(asset.configured);
         let states = || staying.iter().map(|(_, own)| own.state);
-        let is_complete = |own: &JudgedReplica| {
-            [ReplicaState::InSync, ReplicaState::Leaderless, ReplicaState::Full].contains(&own.state)
-                && own.sequence >= asset.target
-        };
+        let is_complete = |own: &JudgedReplica| is_complete(asset, own);
         let has_copy = staying.iter().any(|(_, own)| is_complete(own));
         // Stopping a replica that is still empty loses nothing, and the restart may repair it.
         let holds_some = going.iter().any(|(_, own)| own.sequence > 0 || own.state == ReplicaState::InSync);
@@ -170,10 +199,6 @@ impl<'a> RemainingReplicas<'a> {
         let stops_last_complete_replica = !has_copy
             && states().any(|state| state == ReplicaState::Gap)
             && going.iter().any(|(_, own)| is_complete(own));
-        let cannot_store = |own: &JudgedReplica| own.state == ReplicaState::Full || own.state.cannot_write();
-        let is_a_repair = !going.is_empty()
-            && going.iter().all(|(_, own)| cannot_store(own))
-            && staying.iter().all(|(_, own)| cannot_store(own) || is_complete(own));
         let in_sync = || staying.iter().filter(|(_, own)| own.state == ReplicaState::InSync);
         let (has_one_in_sync, needed) = (in_sync().next().is_some(), quorum(size.max(asset.voters)));
         let voting = staying.iter().filter(|(_, own)| {
@@ -193,7 +218,7 @@ impl<'a> RemainingReplicas<'a> {
             needed,
             loses_messages: asset.in_memory && is_at_stake && holds_some && !has_copy,
             stops_last_complete_replica,
-            is_a_repair,
+            is_a_repair: is_a_repair(asset, &going, &staying, is_at_stake),
             stops_only_replicas_with_gaps,
             fullest,
             staying,

@@ -76,6 +76,8 @@ struct Limits {
 #[derive(Deserialize)]
 struct Meta {
     leader: Option<Name>,
+    #[serde(default)]
+    cluster_size: i64,
 }
 
 #[derive(Deserialize)]
@@ -349,11 +351,13 @@ impl AssetSnapshot {
                 return self.failures.push(format!("{} did not list its streams: {why}", target.name));
             }
         };
+        let led_group = list.meta_cluster.as_ref().filter(|meta| meta.leader.is_some());
         let reporter = ReportingServer {
             run: target.run.clone(),
             totals: (list.streams, list.consumers),
             reached_limits: list.reached_limits(),
-            has_meta_leader: list.meta_cluster.is_some_and(|meta| meta.leader.is_some()),
+            has_meta_leader: led_group.is_some(),
+            is_only_peer: led_group.is_some_and(|meta| meta.cluster_size == 1),
             raftz: target.raftz(),
             accounts: Some(list.account_details.iter().map(|account| account.id.clone()).collect()),
         };
@@ -408,21 +412,19 @@ impl AssetSnapshot {
             let has_fewer = own.replicas.len() < cluster.replicas.len();
             asset.settings.in_memory |=
                 if is_in_memory { has_fewer } else { config.as_ref().is_some_and(|it| it.mem_storage) };
+            let log_in_memory = config.as_ref().map(|it| is_in_memory || it.mem_storage);
+            asset.settings.log_in_memory = asset.settings.log_in_memory.max(log_in_memory);
             let inherits = config.is_some_and(|config| [0, configured].contains(&config.num_replicas));
             if inherits && own.replicas.len() == cluster.replicas.len() {
                 asset.settings.replicas = asset.settings.replicas.max(configured);
             }
-            asset.add(
-                server,
-                own,
-                &State::default(),
-                delivered.consumer_seq.saturating_add(ack_floor.consumer_seq),
-                now_ns,
-            );
+            let work = delivered.consumer_seq.saturating_add(ack_floor.consumer_seq);
+            let position = [delivered.consumer_seq, delivered.stream_seq, ack_floor.consumer_seq];
+            asset.add(server, own, &State::default(), (work, position), now_ns);
         }
         let asset = self.assets.entry(key).or_default();
         let work = state.last_seq.saturating_mul(2).saturating_sub(state.messages);
-        asset.add(server, cluster, &state, work, now_ns);
+        asset.add(server, cluster, &state, (work, [0; 3]), now_ns);
         asset.created_ns = asset.created_ns.max(wall_ns(created.as_deref()));
         asset.listed_ns = asset.listed_ns.max(now_ns);
         if let Some(config) = config {
@@ -482,6 +484,7 @@ impl StreamSettings {
     fn add(&mut self, config: &StreamConfig) {
         self.replicas = self.replicas.max(config.num_replicas);
         self.in_memory |= config.storage.as_str() == "memory";
+        self.log_in_memory = Some(self.in_memory);
         self.is_mirror |= config.mirror.is_some();
         self.has_limit |= config.max_age > 0 || config.max_bytes > 0 || config.max_msgs > 0;
         self.max_age_ns = self.max_age_ns.max(config.max_age);
@@ -493,7 +496,14 @@ impl StreamSettings {
 }
 
 impl Asset {
-    fn add(&mut self, server: PeerId, cluster: Cluster, state: &State, work: u64, now_ns: i64) {
+    fn add(
+        &mut self,
+        server: PeerId,
+        cluster: Cluster,
+        state: &State,
+        (work, position): (u64, [u64; 3]),
+        now_ns: i64,
+    ) {
         self.migrating |= cluster.desired.is_some();
         self.replicas.reserve_exact(1);
         self.replicas.push(Replica {
@@ -518,6 +528,7 @@ impl Asset {
             subjects: state.num_subjects,
             oldest_age_ns: state.oldest_age_ns(now_ns),
             work,
+            position,
         });
         self.raft_group = self.raft_group.take().or(cluster.raft_group);
     }

@@ -56,6 +56,7 @@ impl InventoryRefresh {
                     run,
                     totals: (0, 0),
                     has_meta_leader,
+                    is_only_peer: false,
                     raftz,
                     reached_limits: Default::default(),
                     accounts: None,

@@ -8,7 +8,7 @@ use crate::decide::stop_gate::{Safety, StopRequest};
 
 /// Returns a healthy system in which each domain has three servers and an idle R3 stream. s3 is the leader,
 /// and `ok-to-stop` connects to it.
-fn system(domains: usize) -> System {
+pub(super) fn system(domains: usize) -> System {
     let stream = Stream { name: "ORDERS".to_owned(), peers: vec![0, 1, 2], ..Stream::default() };
     let domain = Domain { servers: vec![Server::default(); 3], streams: vec![stream], ..Domain::default() };
     System {
@@ -26,7 +26,7 @@ fn system(domains: usize) -> System {
     }
 }
 
-fn stop(server: &str) -> StopRequest {
+pub(super) fn stop(server: &str) -> StopRequest {
     StopRequest { servers: vec![server.to_owned()], ..StopRequest::default() }
 }
 

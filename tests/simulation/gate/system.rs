@@ -40,6 +40,7 @@ pub(super) struct Server {
     pub(super) failure: Option<(Failure, u64)>,
     /// Whether the server has reached its file storage limit.
     pub(super) is_full: bool,
+    pub(super) is_memory_full: bool,
     pub(super) cannot_write: bool,
 }
 
@@ -65,6 +66,16 @@ pub(super) struct Stream {
     pub(super) behind: Option<usize>,
     /// When a short-lived stream is created and deleted.
     pub(super) life: Option<[u64; 2]>,
+    pub(super) consumer: Option<Consumer>,
+}
+
+/// A durable consumer with a replica on each of its stream's servers.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Consumer {
+    /// Whether it has `mem_storage`. Without that, it uses the storage type of its stream.
+    pub(super) in_memory: bool,
+    /// A replica that has an earlier position than the others.
+    pub(super) behind: Option<usize>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -129,6 +140,11 @@ impl Server {
         self.responds(time) && !self.has(Failure::LameDuck, time) && !self.has(Failure::BrokenDisk, time)
     }
 
+    /// Whether the Raft nodes with this storage type ignore their leaders and don't campaign.
+    pub(super) fn is_at_limit(&self, in_memory: bool) -> bool {
+        if in_memory { self.is_memory_full } else { self.is_full }
+    }
+
     /// Whether the server's memory streams are still empty after a restart.
     pub(super) fn is_refilling(&self, time: u64) -> bool {
         self.has(Failure::Restart, time) && !self.has(Failure::Restart, time - REFILL)
@@ -175,6 +191,36 @@ impl Domain {
             "cluster_size": peers.len()})
     }
 
+    /// Like [`Self::group`] for a stream or consumer, which needs a majority that is below its storage limit.
+    fn asset_group(&self, server: usize, peers: &[usize], in_memory: bool, time: u64) -> Value {
+        let mut cluster = self.group(server, peers, time);
+        let working = peers.iter().filter(|it| !self.servers[**it].is_at_limit(in_memory)).count();
+        if peers.len() > 1 && working <= peers.len() / 2 {
+            (cluster["leader"], cluster["peer"]) = (Value::Null, Value::Null);
+        }
+        cluster
+    }
+
+    fn consumer(&self, server: usize, stream: &Stream, consumer: Consumer, time: u64) -> Value {
+        let in_memory = stream.in_memory || consumer.in_memory;
+        let mut cluster = self.asset_group(server, &stream.peers, in_memory, time);
+        cluster["raft_group"] = json!((stream.peers.len() > 1).then(|| format!("C-{}", stream.name)));
+        let is_behind = consumer.behind == Some(server);
+        let is_empty = in_memory && self.servers[server].is_refilling(time);
+        // The leader reports the lag of a follower that is behind or empty.
+        for row in cluster["replicas"].as_array_mut().unwrap() {
+            let lags = |it: &usize| {
+                consumer.behind == Some(*it) || (in_memory && self.servers[*it].is_refilling(time))
+            };
+            row["lag"] =
+                json!(stream.peers.iter().filter(|it| row["name"] == name(**it) && lags(it)).count() * 500);
+        }
+        let delivered = if is_empty { 0 } else { MESSAGES - 500 * u64::from(is_behind) };
+        let position = json!({"consumer_seq": delivered, "stream_seq": delivered});
+        json!({"name": "worker", "cluster": cluster, "delivered": position, "ack_floor": position,
+            "config": {"durable_name": "worker", "mem_storage": consumer.in_memory}})
+    }
+
     /// Returns the streams on a server. Each server applies creations and deletions 10 ms after the previous
     /// server.
     fn streams_of(&self, server: usize, time: u64) -> impl Iterator<Item = &Stream> {
@@ -193,9 +239,10 @@ impl Domain {
         let messages = if stream.is_bucket { MESSAGES.min(last) } else { last } - gap;
         let is_empty = stream.in_memory && self.servers[server].is_refilling(time);
         let [last, messages] = if is_empty { [0, 0] } else { [last, messages] };
-        let mut cluster = self.group(server, &stream.peers, time);
+        let mut cluster = self.asset_group(server, &stream.peers, stream.in_memory, time);
+        let consumers = Vec::from_iter(stream.consumer.map(|it| self.consumer(server, stream, it, time)));
         cluster["raft_group"] = json!((stream.peers.len() > 1).then_some(&stream.name));
-        json!({"name": stream.name, "created": wall(created), "cluster": cluster,
+        json!({"name": stream.name, "created": wall(created), "cluster": cluster, "consumer_detail": consumers,
             "state": {"first_seq": last.min(1), "first_ts": wall(created), "last_seq": last, "messages": messages},
             "config": {"num_replicas": stream.peers.len(), "retention": "limits",
                 "storage": if stream.in_memory { "memory" } else { "file" },
@@ -274,9 +321,11 @@ impl System {
         let (own, now) = (&self.domains[domain], self.now);
         let streams = || own.streams_of(server, now);
         let all: Vec<usize> = (0..own.servers.len()).collect();
+        let used = |in_memory| if own.servers[server].is_at_limit(in_memory) { 1_000_100 } else { 100 };
         let mut reply = self.envelope(place);
-        reply["data"] = json!({"now": wall(now), "streams": streams().count(), "consumers": 0, "total": 1,
-            "storage": if own.servers[server].is_full { 1_000_100 } else { 100 }, "memory": 100,
+        reply["data"] = json!({"now": wall(now), "streams": streams().count(), "total": 1,
+            "consumers": streams().filter(|it| it.consumer.is_some()).count(),
+            "storage": used(false), "memory": used(true),
             "config": {"max_storage": 1_000_000, "max_memory": 1_000_000},
             "meta_cluster": own.group(server, &all, now)});
         if with_streams {

@@ -6,6 +6,7 @@ use super::system::{CALLED_AT, Domain, Stream, System, Watcher};
 
 /// `ok-to-stop` may miss a failure that began less than this many milliseconds before it finished.
 pub(super) const GRACE: u64 = 2_000;
+const BEHIND: &str = "a replica that is behind";
 
 /// What `ok-to-stop` says that it did not check. Faults in those areas don't make an OK wrong.
 #[derive(Clone, Copy, Debug)]
@@ -31,8 +32,14 @@ pub(super) fn dangers(
         // repaired.
         let going = || stream.peers.iter().filter(|server| stopping.contains(server));
         let is_a_repair = going().count() > 0 && going().all(|it| case.cannot_store(stream, *it).is_some());
-        let flaw =
-            |server| case.flaw(stream, server).or(case.cannot_store(stream, server).filter(|_| !is_a_repair));
+        // While most servers are full, no replica can catch up, so one that is behind can't be waited for.
+        let is_full = |server: &usize| case.domain.servers[*server].is_full;
+        let working = stream.peers.iter().filter(|it| !is_full(it)).count();
+        let is_stalled = is_a_repair && going().all(is_full) && working <= stream.peers.len() / 2;
+        let flaw = |server| {
+            let own = case.flaw(stream, server).filter(|flaw| !is_stalled || *flaw != BEHIND);
+            own.or(case.cannot_store(stream, server).filter(|_| !is_a_repair))
+        };
         if stream.peers.len() >= 3 {
             dangers.extend(case.quorum_faults(&stream.peers, flaw));
         }
@@ -70,7 +77,7 @@ impl Case<'_> {
         if stream.gap.is_some_and(|(replica, _)| replica == server) {
             Some(if stream.rate > 0 { "a hole in a busy stream" } else { "a hole in an idle stream" })
         } else if stream.behind == Some(server) {
-            Some("a replica that is behind")
+            Some(BEHIND)
         } else {
             let own = &self.domain.servers[server];
             let is_empty = own.is_refilling(self.time) && own.is_refilling(self.time + GRACE);

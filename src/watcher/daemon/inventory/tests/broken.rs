@@ -166,3 +166,17 @@ fn empty_mirror_and_new_consumers_do_not_alert() {
     assert_eq!(events.len(), 1, "{events:#?}");
     assert_eq!(watcher.report().impact.consumers.no_margin, 10);
 }
+
+/// After `nats server cluster rescue` and the removal of its peers, the last server runs its streams without Raft.
+#[test]
+fn streams_of_the_only_peer_need_no_raft_nodes() {
+    let mut cluster = FakeCluster::new(1, &[("R3", &[1]), ("R3/c", &[1])]);
+    cluster.change(1, "R3", "/config/num_replicas", 3);
+    let mut watcher = Watcher::new(cluster);
+    let events = watcher.run(45);
+    assert_eq!(watcher.names(Availability::Unavailable), [""; 0]);
+    let alert = events.iter().find(|event| event["check"] == "META_107").expect("an alert");
+    assert_eq!(alert["summary"], "c: APP/R3 degraded with all peers online.");
+    let advice = alert["advice"].to_string();
+    assert!(advice.contains("add a server") && !advice.contains("meta-log"), "{advice}");
+}
