@@ -413,3 +413,18 @@ fn old_saved_alert_does_not_revive_retired_site() {
     sites.watcher = late;
     sites.expect_pages(&[]);
 }
+
+/// A watcher that starts while JetStream is disabled everywhere knows the group only from its alerts, which name
+/// no cluster. Forgetting the group would discard the inventory that shows which streams the servers delete.
+#[test]
+fn group_survives_two_watcher_restarts_around_disabled_jetstream() {
+    let mut sites = Sites::new([BLUE]);
+    sites.apply("b1 disabled;b2 disabled;b3 disabled");
+    sites.restart_watcher(5);
+    (0..40).for_each(|_| sites.poll());
+    sites.start(0);
+    sites.restart_watcher(5);
+    sites.poll();
+    assert!(sites.watcher.history().newly_replaced().is_empty());
+    sites.expect_pages(&[]);
+}

@@ -162,9 +162,10 @@ impl SavedHistory {
 
 impl SavedGroup {
     /// Whether a server has the name and the cluster of a peer. The domain is ignored, because a server
-    /// without JetStream reports none.
+    /// without JetStream reports none. A group has no clusters if JetStream was disabled on all its peers for as
+    /// long as its watcher ran, and then the name has to be enough.
     pub(super) fn has_member(&self, server: &Server) -> bool {
-        self.clusters.contains(&server.cluster)
+        (self.clusters.is_empty() || self.clusters.contains(&server.cluster))
             && self.peers.iter().any(|peer| !peer.outside && peer.name.as_ref() == Some(&server.name))
     }
 
