@@ -23,7 +23,7 @@ pub(crate) use meta_log::note_without_a_group;
 #[cfg(test)]
 pub(crate) use meta_log::restart_warning;
 pub use peer::{PeerCase, for_peer};
-pub(crate) use probable_cause::{AdviceContext, for_check_result};
+pub(crate) use probable_cause::{AdviceContext, for_check_result, restart_can_destroy_data};
 
 /// One recommended step for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

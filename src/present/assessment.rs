@@ -18,6 +18,7 @@ use serde::Serialize;
 
 use super::assets::AssetOverview;
 use crate::base::name::Name;
+use crate::decide::advice::AdviceContext;
 use crate::decide::alert::{Alert, AlertTable, Identity, State};
 use crate::decide::check::{self, CheckResults, Finding, Impact, Severity, Subject, Verdict};
 use crate::decide::watcher_explanations::WatcherExplanations;
@@ -196,10 +197,18 @@ impl<'a> Assessment<'a> {
         let (check_result, now) = (self.check_results.of(finding), self.step.view.epoch.closed);
         let explanations = self.explanations.of(finding).and_then(|explanations| explanations.page.clone());
         explanations.or_else(|| {
+            let (view, findings, diagnosis) = (&self.step.view, group.found, &alert.diagnosis[..]);
             event::page_summary(
                 alert,
                 &check_result,
-                group.view,
+                AdviceContext {
+                    view,
+                    group: group.view,
+                    findings,
+                    impact: group.impact(),
+                    diagnosis,
+                    losses: None,
+                },
                 group.peer_counts(),
                 assets,
                 self.system_name,

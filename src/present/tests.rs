@@ -1,5 +1,6 @@
 //! Tests for output that the public API can't produce, such as stream impact and per-group remarks.
 
+mod caution;
 mod disabled_jetstream;
 mod long_names;
 mod supercluster;

@@ -4,15 +4,29 @@
 //! The warning doesn't depend on the version, because a reload has this effect on all of them (measured up to
 //! 2.15.4). It states its condition, because the first server's page can go out before the others fail.
 
-use super::Advice;
+use super::{Advice, instruct};
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, ServerView};
 
 const COMMAND: &str = "metawatch explain meta-log";
 
+const WARNING: &str =
+    "do not restart, reload or enlarge a volume yet, because that can delete every stream. Read this first";
+
 pub(crate) fn restart_warning() -> Advice {
-    let action = "if most servers have JetStream disabled, do not restart, reload or enlarge a volume yet, \
-                  because that can delete every stream. Read this first";
-    Advice { action: action.to_owned(), command: Some(COMMAND.to_owned()) }
+    let action = format!("if most servers have JetStream disabled, {WARNING}");
+    Advice { action, command: Some(COMMAND.to_owned()) }
+}
+
+/// Returns the advice for servers that have already restarted without their meta log.
+pub(super) fn for_deleted_orphans() -> Vec<Advice> {
+    let action = "do not restart any other server, because it may hold the last copy of these streams, and would \
+                  delete it too. Copy every store, and restore the streams with these steps";
+    vec![
+        Advice { action: action.to_owned(), command: Some(COMMAND.to_owned()) },
+        instruct(
+            "if no store or copy has a stream any more, tell its owners. See `metawatch explain META_109`",
+        ),
+    ]
 }
 
 impl Advice {
@@ -38,10 +52,11 @@ pub(super) fn may_have_disabled_peers(view: &ClusterView, group: &GroupView) -> 
 }
 
 /// Returns the warning for a command that finds no meta group to report on, because no server runs JetStream.
+/// The replies don't show whether any ever did.
 pub(crate) fn note_without_a_group(view: &ClusterView) -> Option<String> {
     let has_group = !view.groups.is_empty() || view.servers.iter().any(|server| server.part == Part::Member);
     (!has_group && view.servers.iter().any(is_clustered_without_jetstream))
-        .then(|| format!("{}: {COMMAND}", restart_warning().action))
+        .then(|| format!("if these servers had streams, {WARNING}: {COMMAND}"))
 }
 
 fn is_clustered_without_jetstream(server: &ServerView) -> bool {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::group::{check_own_routes, with_copy_step, with_partition_step};
-use super::meta_log::{may_have_disabled_peers, warn_first};
+use super::meta_log::{for_deleted_orphans, may_have_disabled_peers, warn_first};
 use super::store::{
     for_broken_assets, for_full_memory, for_incomplete_replicas, for_lost_messages, for_lost_streams,
     for_stuck_election, for_unassigned_replicas, keep_the_leader,
@@ -47,7 +47,19 @@ pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContex
     // Steps about a partition may have been inserted above the warning.
     let needs_warning = steps.iter().any(Advice::is_restart_warning)
         || (is_group_down && may_have_disabled_peers(context.view, context.group));
-    if needs_warning { warn_first(steps) } else { steps }
+    // The advice for deleted orphans has its own warning.
+    let is_too_late = check_result.probable_cause == Some(ProbableCause::OrphansDeleted);
+    if needs_warning && !is_too_late { warn_first(steps) } else { steps }
+}
+
+/// Whether the obvious response to this fault, which is to restart a server or its host, can destroy data.
+pub(crate) fn restart_can_destroy_data(check_result: &CheckResult, context: AdviceContext<'_>) -> bool {
+    let cannot_write = [ProbableCause::CannotWrite, ProbableCause::ReplicasCannotWrite];
+    check_result.has_write_errors
+        || check_result.probable_cause.is_some_and(|cause| cannot_write.contains(&cause))
+        // A server that was removed gets other advice, but would delete its streams too.
+        || check_result.cause() == Some(CauseKind::JetstreamDisabled)
+        || for_check_result(check_result, context).iter().any(Advice::is_restart_warning)
 }
 
 fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec<Advice> {
@@ -83,6 +95,7 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
             instruct("do not restart the watcher until that succeeds, because it may be unable to reconnect"),
         ],
         ProbableCause::MessagesLost => for_lost_messages(),
+        ProbableCause::OrphansDeleted => for_deleted_orphans(),
         ProbableCause::AllWereDown => for_total_outage(),
         ProbableCause::StopsBlocked => for_blocked_stops(),
         ProbableCause::CannotWrite => for_write_error(&name),

@@ -21,6 +21,8 @@ pub(crate) struct CheckResult {
     pub(crate) rule: Option<&'static str>,
     /// The detailed cause, which is set together with the finding's public cause.
     pub(crate) probable_cause: Option<ProbableCause>,
+    /// Shorter versions of the finding's `words`, longest first, for a summary that needs room for a caution.
+    pub(crate) brief_words: Vec<String>,
     /// The root cause, if the problem is a symptom of something else in a supercluster.
     pub(crate) attribution: Option<Attribution>,
     /// Whether the group's offline peers may only be cut off, and still serve clients in their own cluster.
@@ -97,6 +99,7 @@ impl From<Finding> for CheckResult {
             finding,
             rule: None,
             probable_cause,
+            brief_words: Vec::new(),
             attribution: None,
             is_impact_local: false,
             occurrence: None,

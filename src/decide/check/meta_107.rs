@@ -219,16 +219,23 @@ impl<'a> GroupInventory<'a> {
         // short-lived consumers don't trigger updates.
         result.occurrence =
             Some(u64::from(due_to.is_empty()).rotate_left(63) ^ unavailable.0.rotate_left(28) ^ degraded.0);
+        if !due_to.is_empty() {
+            let has_error = first.iter().any(|(.., it)| !it.condition.errors.is_empty());
+            let cause = self.brief_cause(&due_to, has_error);
+            result.brief_words = vec![format!("{assets}: {cause}"), cause];
+        }
         CheckResult { due_to: due_to.into_iter().collect(), ..result }
     }
 
     /// Describes the write failure, as in `s1, s2 cannot write (no space left on device)`.
     fn cause(&self, servers: &BTreeSet<PeerId>, error: Option<&str>) -> String {
-        let names: BTreeSet<String> = servers.iter().map(|peer| self.group.label_of(*peer)).collect();
-        match (join_some(names), error.and_then(|error| error.rsplit(": ").next())) {
-            (names, Some(error)) => format!("{names} cannot write ({error})"),
-            (names, None) => format!("Raft has stopped on {names}"),
-        }
+        let error = error.and_then(|error| error.rsplit(": ").next());
+        self.brief_cause(servers, error.is_some()) + &error.map(|it| format!(" ({it})")).unwrap_or_default()
+    }
+
+    fn brief_cause(&self, servers: &BTreeSet<PeerId>, has_error: bool) -> String {
+        let names = join_some(BTreeSet::from_iter(servers.iter().map(|peer| self.group.label_of(*peer))));
+        if has_error { format!("{names} cannot write") } else { format!("Raft has stopped on {names}") }
     }
 
     fn reason(&self, key: &AssetKey, Placement { members, condition, .. }: &Placement) -> Option<String> {

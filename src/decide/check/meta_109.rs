@@ -46,7 +46,10 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         return results.extend(cleared);
     }
     let result = CheckResult::new(check, group, None, Verdict::Fault);
-    let result = fault(result, ProbableCause::MessagesLost, words.join(", and "), because.concat());
+    let has_orphans = losses.iter().flat_map(|loss| &loss.named).any(|stream| stream.was_orphan);
+    let cause = if has_orphans { ProbableCause::OrphansDeleted } else { ProbableCause::MessagesLost };
+    let mut result = fault(result, cause, words.join(", and "), because.concat());
+    result.brief_words.extend(has_orphans.then(|| "the servers have deleted streams".to_owned()));
     let since = losses.first().map(|oldest| Stamp::at_wall(oldest.found_ns, context.now));
     let occurrence = losses.last().map(|newest| newest.found_ns.unsigned_abs());
     results.push(CheckResult { occurrence, ..result.since(since) });

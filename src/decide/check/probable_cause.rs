@@ -57,6 +57,8 @@ pub(crate) enum ProbableCause {
     WatcherImpaired,
     /// Group: streams have lost messages.
     MessagesLost,
+    /// Group: servers that had lost their meta log have deleted streams as orphans.
+    OrphansDeleted,
     /// The memory storage of the peer is nearly full.
     MemoryFilling,
     /// Group: all its servers were down at once, and are back.
@@ -83,6 +85,7 @@ impl ProbableCause {
             | Self::ReplicasCannotWrite
             | Self::WatcherImpaired
             | Self::MessagesLost
+            | Self::OrphansDeleted
             | Self::StopsBlocked => CauseKind::Unknown,
             Self::LameDuck => CauseKind::Stopping,
             Self::WatcherIsolated => CauseKind::HiddenFromUs,

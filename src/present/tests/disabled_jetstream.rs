@@ -38,7 +38,7 @@ fn warns_when_all_servers_have_disabled_jetstream() {
     let mut system = System::on("2.12", &[(40, "s1 disabled; s2 disabled; s3 disabled")]);
     assert_warns_first(&system.watcher);
     let notes = CheckReport::brief(&system.command(false).assessment(), 2).notes;
-    assert!(notes.concat().contains(TOPIC), "{notes:?}");
+    assert!(notes[0].starts_with("if these servers had streams") && notes[0].contains(TOPIC), "{notes:?}");
 }
 
 #[test]
@@ -56,8 +56,10 @@ fn doctor_names_servers_that_delete_their_meta_log() {
     let affected = ["2.10.25", "2.11.17", "2.12.8", "2.14.0"];
     for version in affected.into_iter().chain(["2.12.9", "2.14.1", "2.15.4"]) {
         servers[1].version = version.into();
-        let names_s2 =
-            crate::tools::doctor::judge::meta_log_loss(&servers).map(|it| it.text.contains(" on s2. "));
+        let note = crate::tools::doctor::judge::meta_log_loss(&servers);
+        // The first versions with the fix still have the health check that hangs.
+        let target = "upgrade to nats-server 2.14.3 or later (on 2.12, to 2.12.12 or later)";
+        let names_s2 = note.map(|it| it.text.contains(" on s2. ") && format!("{it:?}").contains(target));
         assert_eq!(names_s2, affected.contains(&version).then_some(true), "{version}");
     }
 }

@@ -67,12 +67,10 @@ pub(crate) fn build(
     let impact = context.impacts.get(&group.key).copied().unwrap_or_else(|| check::impact(group, &[]));
     let is_resolved = !alert.is_open();
     let reported = result.filter(|result| result.verdict.is_bad() && !is_resolved);
-    let advise = |check_result: &CheckResult| {
-        let losses = assets.get(&group.key).zip(check_result.peer).map(|(report, peer)| report.losses(peer));
-        let (view, findings, diagnosis) = (context.view, context.findings, &alert.diagnosis[..]);
-        let context = AdviceContext { view, group, findings, impact, diagnosis, losses: losses.as_deref() };
-        advice::for_check_result(check_result, context)
-    };
+    let losses = reported.and_then(|result| Some(assets.get(&group.key)?.losses(result.peer?)));
+    let (view, findings, diagnosis) = (context.view, context.findings, &alert.diagnosis[..]);
+    let advice_context =
+        AdviceContext { view, group, findings, impact, diagnosis, losses: losses.as_deref() };
     let mut details = Details::of_assets(transition, peer, assets);
     details.local_impact = details.impact.clone().filter(|_| is_impact_local(group, result));
     details.possible_impact = possible_impact(alert, reported, assets.get(&group.key));
@@ -81,11 +79,13 @@ pub(crate) fn build(
     details.rule = result.and_then(|result| result.rule).map(str::to_owned);
     let cause = reported.and_then(CheckResult::topic);
     details.explain = (!is_resolved).then(|| explain_command(check.code, cause.as_deref()));
-    let words = if is_group_retired && transition.reason == Reason::Forgotten {
+    let mut words = if is_group_retired && transition.reason == Reason::Forgotten {
         summary::of_retirement(alert)
     } else {
         event_text(transition, result, check, group, PeerCounts::new(group, impact, context.findings), now)
     };
+    words.has_caution =
+        reported.is_some_and(|result| advice::restart_can_destroy_data(result, advice_context));
     let summary = summarize(transition, words, &Labels::new(system_name, group, peer, result), &mut details);
     let condition = check.about == check::Subject::Condition;
     let mut event = AlertEvent {
@@ -111,7 +111,7 @@ pub(crate) fn build(
         measure: result.and_then(|result| result.measure),
         cause: reported.and_then(|result| result.problem.cause.clone()),
         diagnosis: alert.diagnosis.clone(),
-        advice: reported.map(advise).unwrap_or_default(),
+        advice: reported.map(|result| advice::for_check_result(result, advice_context)).unwrap_or_default(),
         notes: context.view.remarks().take(NOTES_MAX).cloned().collect(),
         left_out: left_out(group, peer, context.view),
         epoch: event_epoch(&context.view.epoch, context.monitor),
@@ -126,16 +126,17 @@ pub(crate) fn build(
 pub(crate) fn page_summary(
     alert: &Alert,
     result: &CheckResult,
-    group: &GroupView,
+    context: AdviceContext<'_>,
     counts: PeerCounts,
     report: Option<&AssetReport>,
     system_name: Option<&str>,
     now: Stamp,
 ) -> Option<String> {
-    let check = check::by_code(alert.identity.check)?;
+    let (check, group) = (check::by_code(alert.identity.check)?, context.group);
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
     let transition = Transition { alert: alert.clone(), reason: Reason::Observed, finding: None };
-    let words = event_text(&transition, Some(result), check, group, counts, now);
+    let mut words = event_text(&transition, Some(result), check, group, counts, now);
+    words.has_caution = advice::restart_can_destroy_data(result, context);
     let assets = report.filter(|_| carries_impact(check.code)).map(|report| report.impact.clone());
     let possible_impact = possible_impact(alert, Some(result), report);
     let local_impact = assets.clone().filter(|_| is_impact_local(group, Some(result)));
@@ -181,7 +182,7 @@ fn event_text(
 /// Returns the one-line summary, and stores the full description in `details`.
 fn summarize(
     Transition { alert, .. }: &Transition,
-    EventText { mut headline, brief_headlines, peers, mut description }: EventText,
+    EventText { mut headline, brief_headlines, peers, mut description, has_caution }: EventText,
     labels: &Labels,
     details: &mut Details,
 ) -> String {
@@ -221,6 +222,7 @@ fn summarize(
         impact,
         impact_kind: kind,
         peers: peers.as_deref(),
+        has_caution,
     }
     .line()
 }

@@ -34,6 +34,8 @@ pub(super) struct EventText {
     pub(super) peers: Option<String>,
     /// The long form of the headline and the peer count.
     pub(super) description: String,
+    /// Whether the summary must warn against a restart.
+    pub(super) has_caution: bool,
 }
 
 impl EventText {
@@ -189,6 +191,7 @@ pub(super) fn of_group(
             peers: peers_responding(group).filter(|_| absentees.is_none()),
             headline: absentees.map_or(headline.to_owned(), |absentees| format!("{headline}. {absentees}")),
             description,
+            has_caution: false,
         };
     }
     let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));
@@ -230,7 +233,7 @@ pub(super) fn of_condition(
     now: Stamp,
 ) -> EventText {
     let duration = human_duration(now.since(alert.since));
-    EventText::plain(match (alert.state, reason) {
+    let headline = match (alert.state, reason) {
         (State::Resolved, Reason::Removed) => format!("{subject} was removed from the meta group"),
         (State::Resolved, _) if result.is_some_and(|it| it.rules_out_critical && !it.verdict.is_well()) => {
             let left = result.and_then(|result| result.problem.words.clone());
@@ -244,7 +247,9 @@ pub(super) fn of_condition(
             format!("{}, for {duration} now", condition(check, subject, result))
         }
         (State::Firing | State::Suspected, _) => condition(check, subject, result),
-    })
+    };
+    let brief_headlines = result.filter(|_| alert.is_open()).map(|it| it.brief_words.clone());
+    EventText { brief_headlines: brief_headlines.unwrap_or_default(), ..EventText::plain(headline) }
 }
 
 /// Returns the check's own description of the problem, or a generic one if it gave none.

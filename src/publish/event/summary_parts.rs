@@ -18,6 +18,8 @@ const NAME_SHORT: usize = 24;
 const NAME_SHORTER: [usize; 2] = [16, 11];
 /// The most streams that a summary names.
 const STREAMS_NAMED_MAX: usize = 3;
+/// Follows the headline if a restart or a reboot can destroy data. Many subscribers show only the summary.
+const CAUTION: &str = "Don't restart yet";
 
 /// The parts of a summary. The caller must already have escaped any control characters.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,6 +40,8 @@ pub(crate) struct SummaryParts<'a> {
     pub(crate) impact_kind: ImpactKind,
     /// How many peers are online.
     pub(crate) peers: Option<&'a str>,
+    /// Whether to add [`CAUTION`], which is never dropped.
+    pub(crate) has_caution: bool,
 }
 
 /// How certain it is that the streams which an impact lists as unavailable are down.
@@ -122,11 +126,13 @@ impl SummaryParts<'_> {
             .collect();
         forms.push(Form { has_peer_count: true, ..brief(Some(1), NAME_SHORT) });
         forms.extend([brief(Some(1), NAME_SHORT), brief(Some(0), NAME_SHORT)]);
-        // If the headline names further servers, as for a lost quorum, they matter more than the stream count.
+        // If the headline names further servers, as for a lost quorum, they matter more than the stream count,
+        // and so does a caution.
         let names_others = peers_mentioned > usize::from(self.server.is_some());
-        let briefest = brief((!names_others).then_some(0), NAME_SHORT);
+        let briefest = brief((!names_others && !self.has_caution).then_some(0), NAME_SHORT);
+        let is_crowded = names_others || self.has_caution || !self.places.is_empty();
         let mut limits = vec![NAME_SHORT];
-        limits.extend(NAME_SHORTER.into_iter().filter(|_| names_others || !self.places.is_empty()));
+        limits.extend(NAME_SHORTER.into_iter().filter(|_| is_crowded));
 
         let mut forms: Vec<_> =
             forms.into_iter().chain([briefest]).map(|form| (self.headline, form)).collect();
@@ -145,8 +151,12 @@ impl SummaryParts<'_> {
         let down = self
             .impact
             .and_then(|it| Some(format!("{label}: {}", unavailable(it, form.streams?, form.name_max)?)));
-        let rest = down.as_deref().into_iter().chain(self.peers.filter(|_| form.has_peer_count));
-        rest.fold(".".to_owned(), |text, part| format!("{text} {part}."))
+        let rest = [
+            self.has_caution.then_some(CAUTION),
+            down.as_deref(),
+            self.peers.filter(|_| form.has_peer_count),
+        ];
+        rest.into_iter().flatten().fold(".".to_owned(), |text, part| format!("{text} {part}."))
     }
 
     fn short_headline(&self, headline: &str, names: &ShortNames, peers: &[&str], form: Form) -> String {
@@ -333,6 +343,32 @@ mod tests {
             let line = line(system, &bystander);
             assert!(length(&line) <= SUMMARY_MAX && line.ends_with(" Down from here: 3 streams."), "{line}");
             assert!(line.contains("ats-2 is probably partitioned") && line.contains("ats-1"), "{line}");
+        }
+    }
+
+    #[test]
+    fn caution_outranks_streams_and_peer_count() {
+        let (impact, long) =
+            (impact([2, 0], true, &["ORDERS", "LOGS"]), "production-europe-west-jetstream-nats-02");
+        for (system, server, start, end) in [
+            ("prod", "s3", "prod: s3", " Down: ORDERS, LOGS. 2 of 3 peers online."),
+            ("prod", long, &format!("prod: {long}"), ""),
+            (long, long, &format!("produ…ts-02: {long}"), ""),
+        ] {
+            let parts = SummaryParts {
+                system,
+                headline: &format!("{server} is offline (JetStream disabled)"),
+                server: Some(server),
+                group_peers: &[server.to_owned()],
+                impact: Some(&impact),
+                peers: Some("2 of 3 peers online"),
+                has_caution: true,
+                ..SummaryParts::default()
+            };
+            assert_eq!(
+                parts.line(),
+                format!("{start} is offline (JetStream disabled). Don't restart yet.{end}")
+            );
         }
     }
 

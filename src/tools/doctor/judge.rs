@@ -152,6 +152,9 @@ pub fn versions(servers: &[ServerView]) -> Option<Item> {
     })
 }
 
+/// The first versions that neither hang in a health check nor delete their meta log on a full disk.
+const UPGRADE: &str = "upgrade to nats-server 2.14.3 or later (on 2.12, to 2.12.12 or later)";
+
 /// Reports the servers whose nats-server version can deadlock during a full health check. metawatch skips
 /// that check on those servers.
 pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
@@ -162,7 +165,7 @@ pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
         "a full health check can hang JetStream on {names}, so metawatch skips it and cannot detect some \
          consumer faults"
     );
-    let next = "upgrade to nats-server 2.14.3 or later (on 2.12, to 2.12.12 or later). Until then, make sure that nothing polls the full /healthz";
+    let next = format!("{UPGRADE}. Until then, make sure that nothing polls the full /healthz");
     (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
 }
 
@@ -179,8 +182,8 @@ pub(crate) fn meta_log_loss(servers: &[ServerView]) -> Option<Item> {
         "a full disk or a permission error deletes the meta log on {names}. If that happens on most servers, \
          restarting them deletes every stream"
     );
-    let next = "upgrade to nats-server 2.14.1 or later (on 2.12, to 2.12.9 or later). Until then, alert on \
-                free disk space, and read `metawatch explain meta-log`";
+    let next =
+        format!("{UPGRADE}. Until then, alert on free disk space, and read `metawatch explain meta-log`");
     (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
 }
 

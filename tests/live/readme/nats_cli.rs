@@ -62,7 +62,7 @@ async fn readme_commands_show_crash_to_each_user() {
             let open = String::from_utf8(list_open_alerts(user).await.stdout).unwrap();
             assert!(events.lines().chain(open.lines()).all(|line| line.len() <= 160), "{events}{open}");
             let is_shown = events.lines().any(|line| line.starts_with("firing critical c1: s3 "))
-                && open.lines().any(|line| line == "firing critical META_001 s3");
+                && open.lines().any(|line| line.starts_with("firing critical META_001 c1: s3 "));
             (is_shown, json!([user, events, open]))
         })
         .await;

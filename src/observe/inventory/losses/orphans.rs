@@ -3,7 +3,7 @@
 //! Servers that have lost the meta log still load their streams, but run no Raft nodes for them, and delete them
 //! as orphans 30 s later (nats-server, `checkForOrphans`; measured on 2.10.25 to 2.15.4). Healthy servers look the
 //! same until they have replayed the log, and an R1 stream never has a Raft node. All streams therefore count as
-//! orphans until the replicated ones have their Raft nodes back, which shows that the log has survived.
+//! orphans until a replicated one has its Raft nodes back, which shows that the log has survived.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -89,8 +89,9 @@ impl OrphanSearch {
         let seen_ns = match &self.before {
             // A few orphans are normal, because streams can be deleted while a server is down.
             None if orphaned <= running => return Default::default(),
-            // One running stream isn't enough, because an application adopts an orphan by creating it again.
-            Some(_) if orphaned == 0 && running > 0 => return Default::default(),
+            // One running stream shows that the log has survived. An orphan that an application creates again
+            // doesn't count, because that resets its creation time (measured on 2.10.25 to 2.15.3).
+            Some(_) if running > 0 => return Default::default(),
             Some(before) if orphaned == 0 => before.seen_ns,
             Some(_) | None => now_ns,
         };

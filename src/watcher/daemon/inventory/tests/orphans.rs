@@ -80,6 +80,7 @@ fn orphans_deleted_during_refreshes_are_reported() {
     assert_eq!(inventory.losses.iter().map(|loss| loss.streams).collect::<Vec<_>>(), [1, 3]);
 }
 
+/// An application adopts an orphan by creating it again, which resets its creation time.
 #[test]
 fn recreated_and_new_streams_do_not_hide_orphans() {
     let mut watcher = after_restart(&[1, 2, 3]);
@@ -95,14 +96,34 @@ fn recreated_and_new_streams_do_not_hide_orphans() {
     assert_eq!(lost(&watcher), ALL);
 }
 
+/// After a regained quorum, the Raft nodes of many streams come back over several refreshes.
 #[test]
-fn adopted_stream_does_not_hide_orphans() {
-    let mut watcher = after_restart(&[1, 2, 3]);
+fn deletion_is_silent_once_a_stream_has_its_raft_nodes_back() {
+    let mut watcher = after_restart(&[2, 3]);
     watcher.cluster.changes.retain(|(_, stream, ..)| stream != "A");
-    watcher.run(5);
-    watcher.cluster.assets.retain(|name, _| name == "A");
-    watcher.run(5);
-    assert_eq!(lost(&watcher), ALL[1..]);
+    watcher.run(10);
+    for stream in ["B", "ON1"] {
+        watcher.cluster.assets.remove(stream);
+        watcher.run(5);
+    }
+    assert_eq!(lost(&watcher), [""; 0]);
+}
+
+/// A server that has not restarted yet holds the last copy.
+#[test]
+fn alert_for_deleted_orphans_warns_against_restarts() {
+    let mut watcher = after_restart(&[2, 3]);
+    watcher.cluster.assets.clear();
+    let events = watcher.run(10);
+    let alert = events.iter().find(|event| event["check"] == "META_109").expect("an alert");
+    assert_eq!(
+        alert["summary"],
+        "c: APP/A and 3 more did not come back (lost or deleted). Don't restart yet."
+    );
+    assert_eq!(alert["advice"][0]["command"], "metawatch explain meta-log");
+    let advice = alert["advice"].to_string();
+    assert!(advice.contains("do not restart any other server"), "{advice}");
+    assert!(!advice.contains("late-restore") && !advice.contains("R3"), "{advice}");
 }
 
 #[test]

@@ -46,8 +46,22 @@ fn severity_of_write_errors_and_stopped_nodes() {
     for (errors, wanted) in cases {
         let mut watcher = healthy_watcher();
         watcher.errors = errors.to_vec();
-        assert_eq!(headlines(&watcher.run(57)), [format!("META_107 firing {wanted}")]);
+        assert_eq!(headlines(&watcher.run(57)), [format!("META_107 firing {wanted} Don't restart yet.")]);
         assert_eq!(watcher.run(100), [] as [Value; 0], "{wanted}");
+    }
+}
+
+#[test]
+fn server_and_caution_outrank_the_error_and_long_stream_names() {
+    const LONG: &str = "ORDERS_EUROPE_WEST_PRODUCTION_PRIORITY_1";
+    for (streams, expected) in
+        [(&[LONG][..], format!("APP/{LONG} degraded: ")), (&[LONG, "AUDIT_LOG"], String::new())]
+    {
+        let mut watcher = Watcher::new(FakeCluster::new(3, &[(LONG, &[1, 2, 3]), ("AUDIT_LOG", &[3])]));
+        watcher.run(3);
+        watcher.errors = streams.iter().map(|stream| (3, *stream, NO_SPACE)).collect();
+        let expected = format!("META_107 firing critical c: {expected}s3 cannot write. Don't restart yet.");
+        assert_eq!(headlines(&watcher.run(40)), [expected]);
     }
 }
 
@@ -129,7 +143,7 @@ fn write_error_alerts_while_another_peer_is_offline() {
     watcher.cluster.dead.insert(3);
     watcher.run(60);
     watcher.errors = vec![(2, "R3", NO_SPACE)];
-    let wanted = "META_107 firing critical c: APP/R3 unavailable: s2 cannot write (no space left on device).";
+    let wanted = "META_107 firing critical c: APP/R3 unavailable: s2 cannot write (no space left on device). Don't restart yet.";
     assert_eq!(headlines(&watcher.run(40)), [wanted]);
     watcher.errors.clear();
     watcher.cluster.restarts.push(2);
