@@ -3,12 +3,12 @@
 # deleted. Read `metawatch explain meta-log` first, which says when to run it.
 #
 #   restore-streams.sh ACCOUNT COPY...
-#   restore-streams.sh '$G' s1 s2 s3
+#   NATS_CONTEXT=app restore-streams.sh '$G' s1 s2 s3
 #
 # ACCOUNT is the account's name, or its public key in operator mode. Each COPY contains one server's `jetstream`
-# directory. Connect as a user in that account, with the nats context or variables such as NATS_URL and NATS_CREDS.
+# directory. Connect as a user in that account, with NATS_CONTEXT or variables such as NATS_URL and NATS_CREDS.
 #
-# Requires nats, nats-server in your servers' version, curl, jq, GNU tar and s2c:
+# Requires nats 0.5.0 or later, nats-server in your servers' version, curl, jq, GNU tar and s2c:
 #
 #   go install github.com/klauspost/compress/s2/cmd/s2c@v1.18.0
 #
@@ -27,6 +27,9 @@ fail() {
 }
 
 [ $# -ge 2 ] || fail "usage: $0 ACCOUNT COPY..."
+for argument; do
+  [[ $argument != -* ]] || fail "$argument is not supported. Set NATS_CONTEXT, or variables such as NATS_URL"
+done
 account=$1
 copies=("${@:2}")
 work=$(realpath -m -- "${WORK:-restore-work}")
@@ -38,11 +41,12 @@ check_input() {
   for tool in nats nats-server curl jq tar s2c; do
     command -v "$tool" >/dev/null || fail "$tool is not installed"
   done
+  nats backup restore stream --help >/dev/null 2>&1 || fail "nats 0.5.0 or later is required"
   for copy in "${copies[@]}"; do
     [ -d "$copy/jetstream" ] || fail "$copy has no jetstream directory"
     [[ $work/ != "$(realpath -- "$copy")"/* ]] || fail "set WORK to a directory outside $copy"
     # An unreadable directory would look like one without streams.
-    find "$copy/jetstream" >/dev/null || fail "cannot read all of $copy"
+    find "$copy/jetstream" >/dev/null || fail "cannot read all of $copy. Make yourself its owner with chown -R"
     for stream in "$copy/jetstream/$account/streams"/*/; do
       [ ! -e "$stream/meta.key" ] || fail "$copy is encrypted"
       found=1
@@ -103,16 +107,56 @@ last_sequence() {
   nats stream info --json --no-select -- "$1" 2>/dev/null | jq -r .state.last_seq
 }
 
-# Packs a stream's directory like `nats stream backup`, and restores it.
+# Prints the directories of a stream's consumers in all copies. Ephemeral consumers are left out, because their
+# clients create them again.
+list_consumers() {
+  local copy consumer
+  for copy in "${copies[@]}"; do
+    for consumer in "$copy/jetstream/$account/streams/$1/obs"/*; do
+      jq -e '.durable_name == null and .inactive_threshold <= 3600e9' "$consumer/meta.inf" >/dev/null 2>&1 ||
+        echo "$consumer"
+    done
+  done
+}
+
+# Links to a stream's files from $scratch/stream. A consumer with fewer replicas than its stream may be only in another
+# server's copy. Any other consumer that the newest replica lacks has probably been deleted.
+collect() {
+  local consumer replicas
+  replicas=$(jq .num_replicas "$1/meta.inf") || return
+  rm -rf "$scratch/stream" && cp -Rs -- "$(realpath -- "$1")" "$scratch/stream" || return
+  chmod u+w "$scratch/stream" && mkdir -p "$scratch/stream/obs" && chmod -R u+w "$scratch/stream" || return
+  while read -r consumer; do
+    if [ ! -e "$scratch/stream/obs/${consumer##*/}" ] &&
+      jq -e ".num_replicas > 0 and .num_replicas < $replicas" "$consumer/meta.inf" >/dev/null; then
+      cp -Rs -- "$(realpath -- "$consumer")" "$scratch/stream/obs" || return
+    fi
+  done < <(list_consumers "${1##*/}")
+}
+
+# Packs a stream's directory like `nats backup stream`, and restores it.
 upload() {
   local config
   # A new replica of an interest stream drops messages until it has the consumers. jq could round large limits.
   config=$(sed 's/"retention":"interest"/"retention":"limits"/' "$1/meta.inf") || return
   printf '{"config": %s}\n' "$config" >"$scratch/backup.json" || return
+  collect "$1" || return
   # The servers accept only regular files, and 2.12 rejects any padding or index after the end of the archive.
-  (cd "$1" && find . -type f | tar --create --blocking-factor 1 --hard-dereference --files-from -) |
+  (cd "$scratch/stream" && find -L . -type f |
+    tar --create --blocking-factor 1 --dereference --hard-dereference --files-from -) |
     s2c -q -index=false - >"$scratch/stream.tar.s2" || return
-  nats stream restore --no-progress "$scratch"
+  nats backup restore stream --no-progress "$scratch"
+}
+
+# Fails if the cluster has a stream of this name that the script hasn't restored up to this sequence.
+check_unused() {
+  local name=$1 expected=$2 actual
+  actual=$(last_sequence "$name") || return 0
+  if grep -sqxF -- "$name" "$restored" && [ "$actual" -ge "$expected" ]; then
+    return
+  fi
+  echo "EXISTS $name: the cluster has a stream of that name, with last sequence $actual (the copy has $expected)"
+  return 1
 }
 
 # restore_stream NAME DIRECTORY SEQUENCE
@@ -122,13 +166,9 @@ restore_stream() {
     echo "UNREADABLE $name: no copy of it can be loaded"
     return 1
   fi
-  if actual=$(last_sequence "$name"); then
-    if grep -sqxF -- "$name" "$restored" && [ "$actual" -ge "$expected" ]; then
-      echo "skipped $name: it is already restored"
-      return
-    fi
-    echo "EXISTS $name: the cluster has a stream of that name, with last sequence $actual (the copy has $expected)"
-    return 1
+  if last_sequence "$name" >/dev/null; then
+    check_unused "$name" "$expected" && echo "skipped $name: it is already restored"
+    return
   fi
   if upload "$directory" >"$scratch/upload.log" 2>&1; then
     for _ in {1..10}; do
@@ -140,24 +180,25 @@ restore_stream() {
       sleep 1
     done
   fi
-  echo "FAILED $name"
   cat "$scratch/upload.log" >&2
+  echo "FAILED $name: a failed restore can block its name, so remove it with nats stream rm, even if that times out"
+  if grep -q 'insufficient storage' "$scratch/upload.log"; then
+    echo "  A restore counts the stream's size on top of its max_bytes. Raise the storage limit of the servers," \
+      "or of the account, by $(du -sm -- "$directory" | cut -f 1) MiB or more."
+  fi
   return 1
 }
 
-# Prints what is left to do by hand for a restored stream. A consumer with fewer replicas than its stream may be only
-# in another server's copy.
+# Prints what is left to do by hand for a restored stream.
 list_remaining_work() {
-  local name=$1 directory=$2 copy consumer present
+  local name=$1 directory=$2 consumer present
   present=$(nats consumer ls --names -- "$name") || true
-  for copy in "${copies[@]}"; do
-    for consumer in "$copy/jetstream/$account/streams/$name/obs"/*; do
-      if ! grep -qxF -- "${consumer##*/}" <<<"$present"; then
-        echo "CONSUMER $name ${consumer##*/} is missing. Its configuration is in $consumer/meta.inf"
-        present+=$'\n'${consumer##*/}
-      fi
-    done
-  done
+  while read -r consumer; do
+    if ! grep -qxF -- "${consumer##*/}" <<<"$present"; then
+      echo "CONSUMER $name ${consumer##*/} is missing. Its configuration is in $consumer/meta.inf"
+      present+=$'\n'${consumer##*/}
+    fi
+  done < <(list_consumers "$name")
   if grep -q '"retention":"interest"' "$directory/meta.inf"; then
     echo "INTEREST $name was restored with limits retention"
   fi
@@ -175,7 +216,17 @@ done >"$scratch/replicas"
 # For each stream, take the replica with the highest last sequence, and among those the one with the most messages.
 sort -k1,1nr -k2,2nr "$scratch/replicas" | awk -F/ '!seen[$NF]++' >"$scratch/newest"
 
+# A restored stream would source the messages of an existing one, and then those of its copy a second time.
 status=0
+while read -r -u 3 sequence _ directory; do
+  [ "$sequence" -lt 0 ] || check_unused "${directory##*/}" "$sequence" || status=1
+done 3<"$scratch/newest"
+if [ "$status" != 0 ]; then
+  echo "Nothing was restored in this run. Stop any application that creates these streams. Save each one with"
+  echo "nats backup stream NAME DIRECTORY, check the backup, and only then remove it with nats stream rm NAME."
+  exit "$status"
+fi
+
 finished=()
 while read -r -u 3 sequence _ directory; do
   if restore_stream "${directory##*/}" "$directory" "$sequence"; then

@@ -22,7 +22,8 @@ from servers import MAX_FILE, Failed, Servers, until
 # The last three have interest retention, and differ in what the operator does for them during a recipe: nothing,
 # stop their publishers, or switch them to limits retention.
 KINDS = ("LIMITS", "QUEUE", "KV", "INTEREST", "PAUSED", "SWITCHED")
-RETENTION = {"LIMITS": "limits", "KV": "limits", "NOACK": "limits", "QUEUE": "workqueue"}
+# JOBS is a work queue whose workers keep up, so it is mostly empty and keeps replacing its block file.
+RETENTION = {"LIMITS": "limits", "KV": "limits", "NOACK": "limits", "QUEUE": "workqueue", "JOBS": "workqueue"}
 # Messages a second. A replica of an interest stream skips messages only for a moment, so those get more.
 RATES = {"INTEREST": 25, "SWITCHED": 25}
 RATE = 5
@@ -114,7 +115,7 @@ class Application:
             await self.create(stream)
         for stream in self.streams:
             self.tasks.append(asyncio.create_task(self.write(stream)))
-            for worker in stream.workers:
+            for worker in (*stream.workers, "later") if stream.kind == "JOBS" else stream.workers:
                 await self.read(stream, worker)
 
     async def fill_archives(self) -> None:
@@ -177,7 +178,7 @@ class Application:
             if not message.reply.startswith("$JS.ACK."):
                 return
             number = int(message.subject.rsplit(".", 1)[1])
-            if len(withheld) < WITHHELD:
+            if len(withheld) < WITHHELD and stream.kind != "JOBS":
                 withheld.add(number)
             if not (self.withholds_acks and number in withheld):
                 stream.received.add(number)

@@ -1,19 +1,36 @@
-"""The procedures `late-restore` and `pod-restore`, which must destroy nothing if a copy is incomplete."""
+"""The procedures `late-restore`, `pod-restore` and `rejoin`, which must recover all that a copy holds.
+
+They must destroy nothing if the copy is incomplete.
+"""
 
 import asyncio
 import base64
-import json
 import shlex
+import signal
 from functools import partial
-from typing import Any
 
-import nats
-from application import Application, Stream
+from application import ARCHIVED, ARCHIVES
+from busy import BUSY_STREAMS, KEYS, busy
 from disks import Disk
 from manual import block
-from recipes import Operator, Recipe
-from servers import Failed
-from write_errors import FILE_STREAMS, STREAMS, fail_and_save, finish, repair
+from recipes import ALL, Operator, Recipe
+from saved_streams import (
+    later_messages,
+    message,
+    publish,
+    publish_again,
+    recreate_consumers_ahead,
+)
+from servers import TIMEOUT, Failed
+from write_errors import (
+    FILE_STREAMS,
+    STREAMS,
+    choose,
+    fail_and_save,
+    finish,
+    repair,
+    wait_for_catch_up,
+)
 
 # `exec` runs BusyBox on the host. CUT drops that many bytes from the end of its output, without an error.
 KUBECTL = r"""
@@ -24,45 +41,7 @@ kubectl() {
     busybox "${@/#\/data/s3}" | head -c "-${CUT:-0}"
 }
 """
-
-
-async def message(application: Application, stream: Stream, **selector: object) -> dict[str, Any]:
-    found: dict[str, Any] = (await application.ask(f"STREAM.MSG.GET.{stream.name}", selector)).get("message", {})
-    return found
-
-
-async def publish(application: Application, subject: str, payload: bytes) -> None:
-    reply = await application.client.request(subject, payload, 10)
-    if "error" in json.loads(reply.data):
-        raise Failed(f"{subject}: {reply.data.decode()}")
-
-
-async def later_messages(live: Application, copy: Application, stream: Stream) -> list[dict[str, Any]]:
-    """Returns what the copy has after the last message that is the same on both servers."""
-    state, later = (await copy.insist(f"STREAM.INFO.{stream.name}"))["state"], []
-    for sequence in range(state["last_seq"], state["first_seq"] - 1, -1):
-        if saved := await message(copy, stream, seq=sequence):
-            if saved == await message(live, stream, seq=sequence):
-                break
-            later.append(saved)
-    return later[::-1]
-
-
-async def recreate_consumers_ahead(operator: Operator) -> None:
-    servers = operator.servers
-    lost = json.loads(await servers.run("metawatch impact --format json 2>/dev/null"))["lost"]
-    ahead = [(entry["stream"], entry["consumer"]) for entry in lost if "consumer" in entry]
-    if ahead and "META_109" not in await servers.run("metawatch history"):
-        raise Failed("the history does not show the consumers that are ahead")
-    await operator.edit(operator.streams("SWITCHED", 1), "--retention limits")
-    for stream, name in ahead:
-        await servers.run(
-            f"nats consumer info {stream} {name} -j | jq -e .config > saved.json &&"
-            f" nats consumer rm {stream} {name} --force && nats consumer add {stream} --config saved.json",
-            "app",
-        )
-    await operator.edit(operator.streams("SWITCHED", 1), "--retention interest")
-    operator.notes.append(f"consumers ahead: {', '.join(map('/'.join, ahead)) or 'none'}")
+SAVED = "s3-saved/jetstream/APP/streams"
 
 
 async def restore_after_the_start(operator: Operator, is_partial: bool = False) -> None:
@@ -86,23 +65,55 @@ async def restore_after_the_start(operator: Operator, is_partial: bool = False) 
     rewritten = f"{bucket.prefix}.later.{max(bucket.acknowledged['later'])}"
     await publish(application, rewritten, b"newer")
 
-    await servers.run("cp -a s3-saved standalone")
-    url = await servers.start_alone("standalone")
-    await servers.insist(f"nats --server {url} stream ls")
-    copy = Application(await nats.connect(url, user="app", password="app"), (), ())
-    lost = [(stream, saved) for stream in r1_streams for saved in await later_messages(application, copy, stream)]
-    await copy.close()
-    await servers.stop("standalone")
+    lost = [
+        (stream, saved)
+        for stream in r1_streams
+        for saved in await later_messages(operator, stream.name, f"{SAVED}/{stream.name}")
+    ]
     await recreate_consumers_ahead(operator)
     for stream, saved in lost:
         # The application writes each key only once, so any value in the cluster is newer.
-        if stream is not bucket or not await message(application, stream, last_by_subj=saved["subject"]):
-            await publish(application, saved["subject"], base64.b64decode(saved["data"]))
-    if not lost or base64.b64decode((await message(application, bucket, last_by_subj=rewritten))["data"]) != b"newer":
+        if stream is not bucket or not await message(application, stream.name, last_by_subj=saved["subject"]):
+            await publish_again(application, saved)
+    newest = await message(application, bucket.name, last_by_subj=rewritten)
+    if not lost or base64.b64decode(newest["data"]) != b"newer":
         raise Failed("the repair of the disk lost nothing, or the bucket's newer value was overwritten")
     for stream in r1_streams:
         stream.is_paused = False
     operator.notes.append(f"{len(lost)} messages were only in the copy")
+
+
+async def restore_beside_publishers(operator: Operator) -> None:
+    """The publishers run until step 1, so a busy queue or bucket has no message in common with its copy."""
+    application, r1_streams = operator.application, operator.streams(replicas=1)
+    async with busy(operator) as traffic:
+        await fail_and_save(operator, ("s3",))
+        traffic.keys = KEYS // 2
+        await operator.gate("s3 --keep-messages")
+        await repair(operator, "s3", ())
+        await application.writes_again()
+        await finish(operator)
+        for stream in r1_streams:
+            stream.is_paused = True
+        await traffic.pause()
+        names = (*(stream.name for stream in r1_streams), "KV_BUSY1")
+        lost = {name: await later_messages(operator, name, f"{SAVED}/{name}") for name in names}
+        await recreate_consumers_ahead(operator, or_all_of=names)
+        for name, messages in lost.items():
+            # The copy has superseded revisions too, so the keys to skip must be known before the first is published.
+            newest = {saved["subject"]: saved["time"] for saved in messages if name.startswith("KV_")}
+            current = {key: await message(application, name, last_by_subj=key) for key in newest}
+            skipped = {key for key, time in newest.items() if current[key].get("time", "") > time}
+            for saved in messages:
+                if saved["subject"] not in skipped:
+                    await publish_again(application, saved)
+    for stream in r1_streams:
+        stream.is_paused = False
+    operator.notes.append(f"published again: { {name: len(it) for name, it in lost.items() if it} }")
+
+
+async def in_pod(operator: Operator, commands: str, server: str = "s3", fault: str = "") -> tuple[bool, str]:
+    return await operator.servers.attempt(f"{fault} bash -c {shlex.quote((KUBECTL + commands).replace('s3', server))}")
 
 
 async def restore_with_bad_archives(operator: Operator) -> None:
@@ -111,39 +122,88 @@ async def restore_with_bad_archives(operator: Operator) -> None:
     last, save, replace = (block("pod-restore", text) for text in ("> s3-last", "> s3-disk", "rm -r"))
     checksums = "find s3/jetstream -type f -exec sha256sum {} + | sort"
 
-    async def expect(succeeds: bool, commands: str, fault: str = "") -> None:
+    async def expect(succeeds: bool, commands: str, fault: str = "") -> str:
         before = await servers.run(checksums)
-        has_succeeded, output = await servers.attempt(f"{fault} bash -c {shlex.quote(KUBECTL + commands)}")
+        has_succeeded, output = await in_pod(operator, commands, fault=fault)
         if has_succeeded != succeeds or (not succeeds and await servers.run(checksums) != before):
             raise Failed(f"wrong result, or a changed store: {fault} {commands}{output}")
+        return output
 
     await fail_and_save(operator, ("s3",))
     for copy in (first, last):
         await expect(False, copy, "CUT=1024")
     await servers.run("test ! -e s3.tgz && test ! -e s3-last.tgz && mv s3-last.part truncated")
-    await expect(True, first)
+    skipping = await expect(True, first.replace("-- tar", "-- env /bin/tar --exclude 'LIMITS_file_1/msgs/*'"))
+    listed = set((await expect(True, first)).splitlines())
+    if listed - set(skipping.splitlines()) != {"APP LIMITS_file_1"} or "APP JOBS_file_1" not in listed:
+        raise Failed(f"wrong list of saved streams: {skipping}")
     await expect(True, last)
-    await servers.run("tar -C s3 -czf partial --exclude 'LIMITS_file_1/msgs/*' jetstream")
+    await servers.run("tar -C s3 -czf no-blocks --exclude 'LIMITS_file_1/msgs/*' jetstream")
+    await servers.run("tar -C s3 -czf no-directory --exclude JOBS_file_3 jetstream")
     await operator.gate("s3 --keep-messages")
     await servers.stop("s3")
     await asyncio.to_thread(Disk(servers.store("s3")).repair)
     await expect(False, save, "CUT=1024")
     await expect(False, replace)
     await expect(True, save)
-    for archive in ("truncated", "partial"):
+    for archive in ("truncated", "no-blocks", "no-directory"):
         await expect(False, f"cp {archive} s3-last.tgz; {replace}")
-    has_succeeded, output = await servers.attempt(f"cp s3.tgz s3-last.tgz; bash -c {shlex.quote(KUBECTL + replace)}")
-    if not has_succeeded:
-        if not output or not all(name.endswith(".tmp") or "/_js_/" in name for name in output.split()):
-            raise Failed(output)
-        operator.notes.append(f"the server had removed {output.split()}")
-        await expect(True, "\n".join(replace.strip().splitlines()[-2:]))
+    await expect(True, f"cp s3.tgz s3-last.tgz; {replace}")
     await servers.start("s3")
     await finish(operator)
 
 
+async def restore_every_pod(operator: Operator) -> None:
+    """The latest messages of the R3 streams are only in the copies, so step 5 must accept each of them."""
+    servers, broken = operator.servers, list(ALL)
+    last, save, replace = (block("pod-restore", text) for text in ("> s3-last", "> s3-disk", "rm -r"))
+
+    async def run(commands: str, server: str) -> None:
+        has_succeeded, output = await in_pod(operator, commands, server)
+        if not has_succeeded:
+            raise Failed(f"a complete copy of {server} was refused:\n{output}")
+
+    async with busy(operator) as traffic:
+        await fail_and_save(operator, ALL)
+        await traffic.pause()
+        while broken:
+            # The short-lived consumers write to the meta log, which takes the meta group down too.
+            server = await choose(operator, broken, has_last_resort=True)
+            await run(last, server)
+            await servers.stop(server)
+            await asyncio.to_thread(Disk(servers.store(server)).repair)
+            await run(save, server)
+            await run(replace, server)
+            await servers.start(server)
+            await wait_for_catch_up(operator)
+            broken.remove(server)
+        await finish(operator)
+
+
+async def rejoin_after_a_removal(operator: Operator) -> None:
+    servers = operator.servers
+    await operator.application.fill_archives()
+    # A running server can apply the reassignment of its streams before it disables JetStream, which deletes them
+    # (seen on 2.15.3). The procedure warns of that, and cannot undo it.
+    await servers.stop("s3", signal.SIGTERM)
+    await servers.insist("nats server cluster peer-remove s3 --force", "admin")
+    await operator.application.writes_again()
+    async with operator.protecting_interest_streams():
+        saved = (servers.store("s3") / "jetstream").rename(servers.folder / "saved")
+        await servers.start("s3")
+        await operator.gate("--any", 300 + TIMEOUT)
+    for name in ARCHIVES:
+        [directory] = saved.glob(f"*/streams/{name}")
+        if len(await later_messages(operator, name, str(directory))) != ARCHIVED:
+            raise Failed(f"{name} has lost messages")
+
+
 BAD_COPY_RECIPES = {
+    "rejoin": Recipe(rejoin_after_a_removal),
+    "rejoin-operator": Recipe(rejoin_after_a_removal, has_operator=True),
     "read-only-late": Recipe(restore_after_the_start, streams=STREAMS, disks=("s3",)),
     "partial-copy": Recipe(partial(restore_after_the_start, is_partial=True), streams=FILE_STREAMS, disks=("s3",)),
-    "truncated-archive": Recipe(restore_with_bad_archives, streams=FILE_STREAMS, disks=("s3",)),
+    "busy-late": Recipe(restore_beside_publishers, streams=BUSY_STREAMS, disks=("s3",)),
+    "truncated-archive": Recipe(restore_with_bad_archives, streams=BUSY_STREAMS, disks=("s3",)),
+    "busy-pods": Recipe(restore_every_pod, streams=BUSY_STREAMS, disks=ALL),
 }

@@ -7,16 +7,20 @@ import re
 import signal
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import nats
+from busy import BUSY_STREAMS, busy
 from disks import Disk
 from recipes import ALL, Operator, Recipe
+from saved_streams import later_messages, publish, publish_again
 from servers import HOST, Failed, free_port, until
 from write_errors import FILE_STREAMS, finish, wait_for_page
 
 SCRIPT = Path(__file__).resolve().parents[2] / "examples/deploy/restore-streams.sh"
 # A server deletes its orphans 30 s after it has started.
 ORPHAN_WAIT = 45
+IDLE_CONSUMERS = tuple(f"idle{number}" for number in range(9))
 CHECKSUMS = "find copies -type f -exec sha256sum {} + | sort"
 
 
@@ -127,16 +131,32 @@ async def form_an_empty_group(operator: Operator) -> None:
     raise Failed("the servers form no complete group")
 
 
+def script(operator: Operator) -> str:
+    return f'PATH="{operator.servers.binary.parent}:$PATH" ROUTE={HOST}:{free_port()} {SCRIPT} APP copies/*'
+
+
+async def save_a_recreated_stream(operator: Operator) -> list[dict[str, Any]]:
+    """An application that is still running has created a stream again. Returns its new messages."""
+    servers, application, stream = operator.servers, operator.application, operator.streams("LIMITS", 3)[0]
+    await application.insist(f"STREAM.CREATE.{stream.name}", stream.config)
+    await publish(application, f"{stream.prefix}.later.{10**6}", b"message")
+    stream.acknowledged["later"].add(10**6)
+    has_succeeded, output = await servers.attempt(script(operator), "app")
+    if has_succeeded or f"EXISTS {stream.name}" not in output or await stream_names(operator) != {stream.name}:
+        raise Failed(f"the script has not stopped for an existing stream:\n{output}")
+    await servers.run(f"nats backup stream {stream.name} recreated && nats stream rm {stream.name} --force", "app")
+    return await later_messages(operator, stream.name, "recreated", is_backup=True)
+
+
 async def run_script(operator: Operator) -> str:
-    servers = operator.servers
-    command = f'PATH="{servers.binary.parent}:$PATH" ROUTE={HOST}:{free_port()} {SCRIPT} APP copies/*'
+    servers, command = operator.servers, script(operator)
     before = await servers.run(CHECKSUMS)
     for _ in range(3):
         has_succeeded, output = await servers.attempt(command, "app")
         if has_succeeded:
             break
-        for name in re.findall(r"(?m)^FAILED (\S+)", output):
-            operator.notes.append(f"the restore of {name} was repeated")
+        for name in re.findall(r"(?m)^FAILED ([^:]+)", output):
+            operator.notes.append(f"the restore of {name} was repeated after: {re.findall('nats: error: (.*)', output)}")
             await servers.attempt(f"nats stream rm {name} --force", "app")
     output = await servers.run(command, "app")
     if re.search(r"(?m)^restored ", output) or await servers.run(CHECKSUMS) != before:
@@ -144,8 +164,23 @@ async def run_script(operator: Operator) -> str:
     return output
 
 
+async def add_idle_consumers(operator: Operator) -> None:
+    """Adds R1 consumers to an R3 stream. With the deliver policy `new`, only their positions keep their backlog."""
+    for name in IDLE_CONSUMERS:
+        config = {"durable_name": name, "ack_policy": "explicit", "deliver_policy": "new", "num_replicas": 1}
+        request = {"stream_name": "KV_BUSY3", "config": config}
+        await operator.application.insist(f"CONSUMER.DURABLE.CREATE.KV_BUSY3.{name}", request)
+
+
+async def expect_positions(operator: Operator) -> None:
+    infos = [await operator.application.insist(f"CONSUMER.INFO.KV_BUSY3.{name}") for name in IDLE_CONSUMERS]
+    if skipped := [info["name"] for info in infos if not info["num_pending"]]:
+        raise Failed(f"R1 consumers have skipped their backlog: {skipped}")
+
+
 async def restore(operator: Operator) -> None:
     await form_an_empty_group(operator)
+    new_messages = await save_a_recreated_stream(operator)
     output = await run_script(operator)
     for stream, consumer, file in re.findall(r"(?m)^CONSUMER (\S+) (\S+) .* is in (.*)", output):
         await operator.servers.insist(
@@ -153,6 +188,8 @@ async def restore(operator: Operator) -> None:
         )
         operator.notes.append(f"{stream} > {consumer} was created again")
     await operator.gate("--any")
+    for saved in new_messages:
+        await publish_again(operator.application, saved)
     for stream in re.findall(r"(?m)^INTEREST (\S+)", output):
         await operator.edit_one(stream, "--retention interest")
 
@@ -186,21 +223,19 @@ async def restart(operator: Operator, affected: tuple[str, ...]) -> None:
         stream.refused = 0
 
 
-async def full_disks(operator: Operator, full: tuple[str, ...] = ALL) -> None:
-    deletes_log = deletes_log_when_full(operator)
-    await fill_disks(operator, full)
-    await expect_warning(operator)
-    if deletes_log:
-        await recover(operator, full)
-    else:
-        await restart(operator, full)
-        await finish(operator)
-
-
-async def bad_reload(operator: Operator) -> None:
-    await reload_without_jetstream(operator)
-    await expect_warning(operator)
-    await recover(operator, ALL)
+async def fail_and_recover(operator: Operator, full: tuple[str, ...] = ()) -> None:
+    """Fills these disks, or else disables JetStream by a reload."""
+    async with busy(operator) as traffic:
+        await add_idle_consumers(operator)
+        await (fill_disks(operator, full) if full else reload_without_jetstream(operator))
+        await expect_warning(operator)
+        await traffic.pause()
+        if not full or deletes_log_when_full(operator):
+            await recover(operator, full or ALL)
+        else:
+            await restart(operator, full)
+            await finish(operator)
+        await expect_positions(operator)
 
 
 async def ignore_the_warning(operator: Operator) -> None:
@@ -232,8 +267,8 @@ async def ignore_the_warning(operator: Operator) -> None:
 
 
 META_LOG_RECIPES = {
-    "all-full": Recipe(full_disks, streams=FILE_STREAMS, disks=ALL),
-    "two-full": Recipe(partial(full_disks, full=("s2", "s3")), streams=FILE_STREAMS, disks=("s2", "s3")),
-    "bad-reload": Recipe(bad_reload, streams=FILE_STREAMS),
+    "all-full": Recipe(partial(fail_and_recover, full=ALL), streams=BUSY_STREAMS, disks=ALL),
+    "two-full": Recipe(partial(fail_and_recover, full=("s2", "s3")), streams=BUSY_STREAMS, disks=("s2", "s3")),
+    "bad-reload": Recipe(fail_and_recover, streams=BUSY_STREAMS),
     "just-restart": Recipe(ignore_the_warning, streams=FILE_STREAMS, disks=ALL),
 }

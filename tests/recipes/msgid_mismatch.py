@@ -8,6 +8,7 @@ from typing import Any
 from application import Stream
 from manual import block
 from recipes import SNAPSHOT_WAIT, Operator, Recipe
+from servers import Failed
 from write_errors import finish, wait_for_page
 
 TOPIC = "msgid-mismatch"
@@ -48,6 +49,10 @@ async def recreate(operator: Operator, stream: Stream, backup: str) -> None:
         await servers.insist(commands)
         saved: dict[str, Any] = json.loads((servers.folder / "saved.json").read_text())
         stream.consumer_configs[name] = saved
+    # `later` has acknowledged nothing, so its ack floor is 0, but it must not get the messages from before its start.
+    start = json.loads((servers.folder / "later.json").read_text())["delivered"]["stream_seq"] + 1
+    if stream.kind != "QUEUE" and (start == 1 or stream.consumer_configs["later"]["opt_start_seq"] != start):
+        raise Failed(f"the consumer should start at {start}: {stream.consumer_configs['later']}")
 
 
 async def scale_down(operator: Operator, stream: Stream) -> None:

@@ -245,9 +245,9 @@ class Operator:
         await until(f"another server leads {name}", has_another_leader)
         await self.edit_one(name, "--replicas 1")
 
-    async def expect_archives(self, flags: str = "") -> None:
+    async def expect_archives(self) -> None:
         for name in ARCHIVES:
-            command = f"nats {flags} stream info {name} --json"
+            command = f"nats stream info {name} --json"
             await self.servers.insist(command)
             if json.loads(await self.servers.run(command, "app"))["state"]["messages"] != ARCHIVED:
                 raise Failed(f"{name} has lost messages")
@@ -619,24 +619,6 @@ async def step_down(operator: Operator) -> None:
     await operator.gate("--any")
 
 
-async def rejoin_after_a_removal(operator: Operator) -> None:
-    servers = operator.servers
-    await operator.application.fill_archives()
-    # A running server can apply the reassignment of its streams before it disables JetStream, which deletes them
-    # (seen on 2.15.3). The procedure warns of that, and cannot undo it.
-    await servers.stop("s3", signal.SIGTERM)
-    await servers.insist("nats server cluster peer-remove s3 --force", "admin")
-    await operator.application.writes_again()
-    async with operator.protecting_interest_streams():
-        saved = (servers.store("s3") / "jetstream").rename(servers.folder / "saved")
-        await servers.start("s3")
-        await operator.gate("--any", 300 + TIMEOUT)
-    shutil.copytree(saved, servers.store("single") / "jetstream")
-    if servers.has_operator:
-        shutil.copytree(servers.resolver("s3"), servers.resolver("single"))
-    await operator.expect_archives(f"--server {await servers.start_alone('single')}")
-
-
 async def bring_back_a_quorum(operator: Operator) -> None:
     for name in ("s2", "s3"):
         await operator.servers.stop(name, signal.SIGKILL)
@@ -808,8 +790,6 @@ RECIPES = {
     "purge-first": Recipe(purge_before_the_switch, since=(2, 11)),
     "purge": Recipe(partial(retire_with_leftovers, repair=Operator.purge_leftovers), since=(2, 11)),
     "step-down": Recipe(step_down),
-    "rejoin": Recipe(rejoin_after_a_removal),
-    "rejoin-operator": Recipe(rejoin_after_a_removal, has_operator=True),
     "quorum": Recipe(bring_back_a_quorum, gives_up="SWITCHED_memory"),
     "rescue": Recipe(rescue, since=(2, 15)),
     "consumer-ahead": Recipe(recreate_consumers, replicas=(1,), gives_up="memory"),

@@ -106,14 +106,6 @@ class Servers:
             return f'leafnodes {{ remotes: [ {{ url: "{url}", account: SYS }} ] }}'
         return f'leafnodes {{ listen: "{HOST}:{self.leaf_port}" }}' if self.domain and name == "s1" else ""
 
-    async def start_alone(self, name: str) -> str:
-        """Starts a server outside the cluster, and returns its address."""
-        self.ports[name] = (free_port(), 0)
-        file = self.folder / f"{name}.conf"
-        file.write_text(self.configuration(name, name, ""))
-        self.processes[name] = await asyncio.create_subprocess_exec(self.binary, "-c", file, "-l", f"{file}.log")
-        return f"nats://{HOST}:{self.ports[name][0]}"
-
     def configure(self, name: str, server_name: str | None = None) -> Path:
         routes = ", ".join(f'"nats://{HOST}:{self.ports[other][1]}"' for other in self.routes)
         route, cluster = self.ports[name][1], "edge" if self.hub else "trial"

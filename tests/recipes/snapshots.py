@@ -3,11 +3,17 @@
 import asyncio
 import signal
 
-from bad_copies import publish, recreate_consumers_ahead
 from recipes import ALL, Operator, Recipe
-from servers import until
+from saved_streams import (
+    later_messages,
+    publish,
+    publish_again,
+    recreate_consumers_ahead,
+)
+from servers import Failed, until
 
 STREAM = "LIMITS_file_3"
+ONLY_ON_S3 = 3000
 RAFT_GROUPS = f"""
 {{ nats stream info {STREAM} -j; nats consumer ls {STREAM} --names | xargs -n 1 nats consumer info {STREAM} -j; }} |
   jq -r '.cluster.raft_group // empty'
@@ -18,7 +24,7 @@ async def restore_snapshots(operator: Operator, order: tuple[str, ...]) -> None:
     """The snapshot of s3 is the newest. The last server starts once the stream takes messages."""
     servers, application = operator.servers, operator.application
     for name in ALL:
-        for _ in range(3000 if name == "s3" else 0):
+        for _ in range(ONLY_ON_S3 if name == "s3" else 0):
             await publish(application, f"{STREAM}.other", b"message")
         servers.processes[name].send_signal(signal.SIGSTOP)
         await servers.run(f"cp -a {name} {name}-snapshot")
@@ -56,7 +62,13 @@ async def rebuild_the_replica_ahead(operator: Operator) -> None:
         await servers.start("s3")
         await operator.gate("--any")
     await asyncio.sleep(10)
+    lost = await later_messages(operator, STREAM, f"saved/{STREAM}")
     await recreate_consumers_ahead(operator)
+    if sum(saved["subject"] == f"{STREAM}.other" for saved in lost) != ONLY_ON_S3:
+        raise Failed(f"the moved directory has only {len(lost)} later messages")
+    for saved in lost:
+        await publish_again(operator.application, saved)
+    operator.notes.append(f"{len(lost)} messages were only on s3")
 
 
 SNAPSHOT_RECIPES = {

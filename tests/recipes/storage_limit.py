@@ -6,8 +6,8 @@ import json
 from functools import partial
 
 import nats
-from bad_copies import publish
 from recipes import ALL, Operator, Recipe
+from saved_streams import publish
 from servers import until
 from write_errors import STREAMS, finish, wait_for_page
 

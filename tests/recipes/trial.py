@@ -49,6 +49,8 @@ async def shortfalls(admin: Client, application: Application) -> dict[str, int]:
                 counts.setdefault(replica["name"], []).append(replica["state"]["messages"])
 
     def shortfall(stream: Stream) -> int:
+        if stream.kind == "JOBS":
+            return 0
         kept = tuple(stream.acknowledged) if stream.kind in ("LIMITS", "KV") else ("later",)
         return max(0, sum(len(stream.acknowledged[part]) for part in kept) - min(counts.get(stream.name, [0])))
 
