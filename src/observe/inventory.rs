@@ -138,8 +138,8 @@ pub(crate) struct ReplicaHost {
     /// to show that it has caught up.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) may_be_behind: bool,
-    /// Whether one of the peer's assets was broken when it last listed them. That cannot be rechecked while
-    /// the peer is offline.
+    /// Whether one of the peer's assets was broken, or down with all its servers online, when it last listed
+    /// them. That cannot be rechecked while the peer is offline.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) had_broken: bool,
     /// Whether one of the peer's replicas had a write error when it last listed its assets.

@@ -22,6 +22,8 @@ pub(crate) struct FakeCluster {
     pub(crate) dead: BTreeSet<u8>,
     /// Servers that are running, but do not respond to requests.
     pub(crate) mute: BTreeSet<u8>,
+    /// Servers that are over their memory limit.
+    pub(crate) full: BTreeSet<u8>,
     /// A server that responds to us, but that the meta leader has not heard from for a minute.
     pub(crate) unheard: Option<u8>,
     /// The name of the server that the watcher is connected to; empty if unknown.
@@ -63,6 +65,7 @@ impl FakeCluster {
             in_west: BTreeSet::new(),
             dead,
             mute,
+            full: BTreeSet::new(),
             unheard: None,
             followers_list_peers: true,
             connected_to: "",
@@ -176,6 +179,7 @@ impl FakeCluster {
             "server": {"name": format!("s{server}"), "id": self.id(server), "cluster": cluster, "ver": self.version,
                 "jetstream": true, "seq": self.now.steady_ns()},
             "data": {"streams": streams.len(), "consumers": own().count() - streams.len(), "total": 1,
+                "memory": if self.full.contains(&server) { 1_001 } else { 1 }, "config": {"max_memory": 1_000},
                 "now": self.ago(0), "meta_cluster": self.cluster(server, &all, true),
                 "account_details": [{"id": "AKEY", "name": "APP", "stream_detail": streams}]},
         })

@@ -18,7 +18,7 @@ use crate::base::stamp::{Stamp, between};
 use crate::observe::asset_snapshot::{
     AccountNames, AssetKey, AssetSnapshot, RaftzSupport, ReportingServer, TargetServer, UnlistedStreamHealth,
 };
-use crate::observe::replication::{self, AssetCondition, Change, JudgedAsset, ReplicaState};
+use crate::observe::replication::{self, AssetCondition, Availability, Change, JudgedAsset, ReplicaState};
 use crate::observe::view::GroupView;
 
 /// A job that refreshes the inventory of one group. It owns its input, so that another thread can do the
@@ -435,8 +435,11 @@ impl<'a> InventoryBuilder<'a> {
             let may_be_behind =
                 self.uncompared.contains(peer) && self.refresh.was_catching_up(*peer, &reporter.run);
             let totals = reporter.totals;
-            let had_broken =
-                self.placements.keys().any(|(members, it, _)| it.is_broken() && members.contains(peer));
+            let had_broken = self.placements.keys().any(|(members, it, _)| {
+                // Replicas at their storage limit aren't broken, but too many of them cost the quorum.
+                let is_down = it.availability(members, members) == Some(Availability::Unavailable);
+                (it.is_broken() || is_down) && members.contains(peer)
+            });
             let could_not_write = self
                 .placements
                 .keys()

@@ -180,3 +180,20 @@ fn streams_of_the_only_peer_need_no_raft_nodes() {
     let advice = alert["advice"].to_string();
     assert!(advice.contains("add a server") && !advice.contains("meta-log"), "{advice}");
 }
+
+/// The restart of the first full server must not look like a recovery.
+#[test]
+fn alert_for_full_servers_stays_open_while_one_restarts() {
+    for full in [&[1, 2, 3][..], &[2, 3]] {
+        let mut watcher = Watcher::new(FakeCluster::new(3, &[("R3", &[1, 2, 3]), ("R3/c", &[1, 2, 3])]));
+        let mut states = |change: &dyn Fn(&mut FakeCluster)| -> Vec<Value> {
+            change(&mut watcher.cluster);
+            let events = watcher.run(45).into_iter().filter(|event| event["check"] == "META_107");
+            events.map(|event| event["state"].clone()).collect()
+        };
+        assert_eq!(states(&|cluster| cluster.full.extend(full)), ["firing"]);
+        assert_eq!(states(&|cluster| cluster.dead = [3].into()), [""; 0], "{full:?}");
+        let recover = |cluster: &mut FakeCluster| (cluster.dead, cluster.full) = Default::default();
+        assert_eq!(states(&recover), ["resolved"]);
+    }
+}
