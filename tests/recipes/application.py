@@ -120,11 +120,18 @@ class Application:
 
     async def fill_archives(self) -> None:
         message = b"x" * (MAX_FILE * 40 // 100 // len(ARCHIVES) // ARCHIVED)
+
+        async def is_stored(name: str) -> bool:
+            # A new stream has no responders until its subscription has reached our server.
+            with contextlib.suppress(nats.errors.NoRespondersError):
+                return bool(await self.client.request(name, message, 10))
+            return False
+
         for name in ARCHIVES:
             await self.insist(f"STREAM.CREATE.{name}", {"name": name, "placement": {"tags": ["s3"]}})
             await self.insist(f"STREAM.UPDATE.{name}", {"name": name})
             for _ in range(ARCHIVED):
-                await self.client.request(name, message, 10)
+                await until(f"{name} stores a message", partial(is_stored, name))
 
     async def create(self, stream: Stream) -> None:
         config: dict[str, object] = {

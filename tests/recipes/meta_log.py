@@ -174,8 +174,11 @@ async def add_idle_consumers(operator: Operator) -> None:
 
 async def expect_positions(operator: Operator) -> None:
     infos = [await operator.application.insist(f"CONSUMER.INFO.KV_BUSY3.{name}") for name in IDLE_CONSUMERS]
-    if skipped := [info["name"] for info in infos if not info["num_pending"]]:
-        raise Failed(f"R1 consumers have skipped their backlog: {skipped}")
+    skipped = [info["name"] for info in infos if not info["num_pending"]]
+    operator.notes.append(f"{len(skipped)} of {len(infos)} R1 consumers have skipped their backlog")
+    # On 2.10, a consumer that already leads doesn't go back to a restored position (`applyState`), as the manual says.
+    if skipped and operator.application.client.connected_server_version.minor != 10:
+        raise Failed(f"these consumers have lost their positions: {skipped}")
 
 
 async def restore(operator: Operator) -> None:

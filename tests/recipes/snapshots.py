@@ -26,6 +26,8 @@ async def restore_snapshots(operator: Operator, order: tuple[str, ...]) -> None:
     for name in ALL:
         for _ in range(ONLY_ON_S3 if name == "s3" else 0):
             await publish(application, f"{STREAM}.other", b"message")
+        # A follower stores the last message only once the leader has told it of the commit.
+        await asyncio.sleep(2 if name == "s3" else 0)
         servers.processes[name].send_signal(signal.SIGSTOP)
         await servers.run(f"cp -a {name} {name}-snapshot")
         servers.processes[name].send_signal(signal.SIGCONT)

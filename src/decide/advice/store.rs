@@ -27,8 +27,8 @@ pub(super) fn for_broken_assets() -> Vec<Advice> {
     vec![
         run_metawatch("list the affected streams and their problems", "impact"),
         instruct(
-            "if no server is running a Raft node for a stream, and `nats stream ls --names` does not list it, \
-             the next restart can delete it, so first read `metawatch explain meta-log`",
+            "if no server is running a Raft node for a stream, a restart can either repair or delete it, so \
+             first read `metawatch explain META_107`",
         ),
         instruct(
             "on the server that is missing the replica, check the log for storage limits, a full disk, or \
