@@ -154,8 +154,8 @@ pub(crate) const STUCK_BEHIND_IDLE_ROUTE_MIN: Duration = Duration::from_secs(100
 /// The longest time between two messages on a working route (measured: 12.5 s).
 pub(crate) const ROUTE_IDLE_MAX: Duration = Duration::from_secs(13);
 /// How long the leader's peer list may be missing before a crash is confirmed without it. A briefly busy leader
-/// is worth the wait, because it may be the only server that received a peer's shutdown event (measured: without
-/// the wait, 2 of 5 planned stops paged).
+/// is worth the wait, because it may be the only server that received a peer's shutdown event. Without the wait,
+/// a planned stop can page.
 pub(crate) const SLOW_LEADER_WAIT: Duration = Duration::from_secs(10);
 /// A multiplier for [`Rules::lost_contact`]. The longer limit applies if lost contact with the leader is the
 /// only symptom, that is, the peer still responds to us and reports no problem.
