@@ -240,6 +240,13 @@ impl AssetSnapshot {
         key.consumer.is_none() && (is_named(Some(key.account.clone())) || is_named(None))
     }
 
+    /// Whether this server is the only peer of its meta group, and has discarded its Raft node for `key`.
+    pub(crate) fn runs_without_raft(&self, server: PeerId, key: &AssetKey) -> bool {
+        let replica = self.assets.get(key).and_then(|asset| asset.replica(server));
+        self.servers.get(&server).is_some_and(|it| it.is_only_peer)
+            && replica.is_some_and(|it| !it.has_raft_node)
+    }
+
     /// Returns the accounts in which this server has a Raft group. `RAFTZ` covers one account at a time.
     pub(crate) fn replicated_accounts(&self, server: PeerId) -> BTreeSet<Arc<str>> {
         let votes = |asset: &Asset| asset.replica(server).is_some_and(|replica| replica.has_raft_node);

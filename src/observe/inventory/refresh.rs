@@ -286,7 +286,11 @@ impl<'a> InventoryBuilder<'a> {
         for (peer, state) in failed {
             let has_restarted =
                 self.snapshot.servers.get(peer).is_some_and(|it| !self.refresh.has_stayed(*peer, &it.run));
+            // The only peer fails every health check, so none would clear a node that it stopped on purpose.
+            let was_discarded =
+                *state == ReplicaState::Stopped && self.snapshot.runs_without_raft(*peer, asset.key);
             if !has_restarted
+                && !was_discarded
                 && !self.snapshot.has_checked(*peer, asset.key)
                 && !condition.errors.contains_key(peer)
             {

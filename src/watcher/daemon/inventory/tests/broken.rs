@@ -181,6 +181,26 @@ fn streams_of_the_only_peer_need_no_raft_nodes() {
     assert!(advice.contains("add a server") && !advice.contains("meta-log"), "{advice}");
 }
 
+/// A refresh can list a Raft node just before the only peer discards it. That server's health checks never pass, so
+/// they can't clear the fault later, and they hide a write error.
+#[test]
+fn only_peer_loses_a_stopped_node_but_keeps_a_write_error() {
+    for (error, unavailable) in
+        [("group node missing", &[][..]), ("stream write error: disk full", &["APP/R3"])]
+    {
+        let mut watcher = Watcher::new(FakeCluster::new(1, &[("R3", &[1])]));
+        watcher.cluster.change(1, "R3", "/config/num_replicas", 3);
+        watcher.cluster.change(1, "R3", "/cluster/raft_group", "S-R3F");
+        watcher.errors = vec![(1, "R3", error)];
+        watcher.run(3);
+        assert_eq!(watcher.names(Availability::Unavailable), ["APP/R3"]);
+        watcher.cluster.changes.pop();
+        watcher.errors = vec![(1, "R3", "group node missing")];
+        watcher.run(45);
+        assert_eq!(watcher.names(Availability::Unavailable), unavailable, "{error}");
+    }
+}
+
 /// The restart of the first full server must not look like a recovery.
 #[test]
 fn alert_for_full_servers_stays_open_while_one_restarts() {
