@@ -131,7 +131,7 @@ fn rescue() -> Advice {
     run(
         "only if those servers are lost for good, lower the quorum for 5 minutes (nats-server 2.15 or \
          later). Changes that only they stored are lost, and if they are still running, the group can split \
-         in two",
+         in two. Read `metawatch explain META_006` first, because you must then remove their peers",
         "nats server cluster rescue",
     )
 }

@@ -80,7 +80,10 @@ impl PeerAdviceInput<'_> {
     }
 
     fn configure(&self) -> Advice {
-        instruct(format!("if not, enable JetStream in the configuration of {} and restart it", self.shown()))
+        instruct(format!(
+            "if not, and most servers still run JetStream, enable it in the configuration of {} and restart it",
+            self.shown()
+        ))
     }
 
     /// Advises fixing the problem that disabled JetStream.

@@ -81,6 +81,14 @@ fn removal_is_advised_only_for_dead_or_retired_peer() {
     let diagnosis = diagnosed(DiagnosisKind::NotEnabled);
     let disk = for_peer(Kind::JetstreamDisabled, &PeerCase { diagnosis: &diagnosis, ..case() });
     assert!(removals(&disk).is_empty() && disk.iter().all(|advice| !advice.action.contains("on purpose")));
+    // A reader may skip the warning, so the step that restarts the server must state its own condition.
+    for steps in [on_purpose, disk] {
+        let restart = &steps.last().unwrap().action;
+        assert!(
+            restart.contains("restart") && restart.contains("most servers still run JetStream"),
+            "{restart}"
+        );
+    }
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String
                 format!("Lasted {lasted}, and the alert is still open")
             }
             Some(lasted) if record.check == code::META_109 => {
-                format!("The alert was resolved after {lasted}, but the data is still lost")
+                format!("The alert was resolved after {lasted}, but the data may still be lost")
             }
             Some(lasted) if is_last && record.ended.is_some() => outcome(&record.reason, &lasted),
             Some(lasted) => format!("Lasted {lasted}"),
@@ -207,7 +207,7 @@ mod tests {
         loss.check = code::META_109.to_owned();
         loss.periods[0].lost = vec!["APP/LOGS: its last sequence fell from at least 468 to 0".to_owned()];
         let text = outages(&[loss]);
-        assert!(text.contains("at least 468 to 0") && text.contains("the data is still lost"), "{text}");
+        assert!(text.contains("at least 468 to 0") && text.contains("the data may still be lost"), "{text}");
     }
 
     #[test]
