@@ -27,14 +27,18 @@ class Traffic:
         self.is_running = True
 
     async def overwrite(self, bucket: str) -> None:
+        """Writes each key on the condition that it hasn't changed, like `nats kv update`, if its revision is known."""
+        revisions: dict[str, int] = {}
         for number in itertools.takewhile(lambda _: self.is_running, itertools.count()):
             await asyncio.sleep(0.05)
             if number % KEYS < self.keys:
                 subject = f"$KV.{bucket[3:]}.key{number % KEYS}"
+                revision = revisions.pop(subject, None)
+                headers = {"Nats-Expected-Last-Subject-Sequence": str(revision)} if revision else None
                 with contextlib.suppress(nats.errors.Error):
-                    reply = await self.application.client.request(subject, str(number).encode(), 2)
-                    if "error" not in json.loads(reply.data):
-                        self.values[bucket, subject] = number
+                    reply = await self.application.client.request(subject, str(number).encode(), 2, headers=headers)
+                    if "error" not in (ack := json.loads(reply.data)):
+                        self.values[bucket, subject], revisions[subject] = number, ack["seq"]
 
     async def come_and_go(self) -> None:
         for number in itertools.takewhile(lambda _: self.is_running, itertools.count()):

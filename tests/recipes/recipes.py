@@ -637,20 +637,21 @@ async def rescue(operator: Operator) -> None:
     for name in ("s2", "s3"):
         await operator.servers.insist(f"nats server cluster peer-remove {name} --force", "admin")
     await operator.application.writes_again()
-    # Just after the removal, a consumer that will stay down can still answer.
-    await asyncio.sleep(30)
-    for stream in operator.streams():
-        for name, config in stream.consumer_configs.items():
-            if config["num_replicas"] == 1 and not await operator.application.ask(f"CONSUMER.INFO.{stream.name}.{name}"):
-                await operator.servers.run(f"nats consumer rm {stream.name} {name} --force", "app")
-                request = {"stream_name": stream.name, "config": config}
-                await operator.application.insist(f"CONSUMER.DURABLE.CREATE.{stream.name}.{name}", request)
-    await asyncio.sleep(15)
-    impact = json.loads(await operator.servers.run("metawatch impact --format json 2>/dev/null"))
-    if impact["unavailable"]:
-        raise Failed(f"working streams are reported as unavailable: {impact['unavailable']}")
-    operator.servers.reload_routes(("s1", "s4", "s5"))
     async with operator.protecting_interest_streams():
+        # Just after the removal, a consumer that will stay down can still answer.
+        await asyncio.sleep(30)
+        for stream in operator.streams():
+            for name, config in stream.consumer_configs.items():
+                subject = f"CONSUMER.INFO.{stream.name}.{name}"
+                if config["num_replicas"] == 1 and not await operator.application.ask(subject):
+                    await operator.servers.run(f"nats consumer rm {stream.name} {name} --force", "app")
+                    request = {"stream_name": stream.name, "config": config}
+                    await operator.application.insist(f"CONSUMER.DURABLE.CREATE.{stream.name}.{name}", request)
+        await asyncio.sleep(15)
+        impact = json.loads(await operator.servers.run("metawatch impact --format json 2>/dev/null"))
+        if impact["unavailable"]:
+            raise Failed(f"working streams are reported as unavailable: {impact['unavailable']}")
+        operator.servers.reload_routes(("s1", "s4", "s5"))
         for name in ("s4", "s5"):
             await operator.servers.start(name)
         await operator.gate("--any")

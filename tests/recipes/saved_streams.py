@@ -19,14 +19,16 @@ async def message(application: Application, stream: str, **selector: object) -> 
     return found
 
 
-async def publish(application: Application, subject: str, payload: bytes) -> None:
-    reply = await application.client.request(subject, payload, 10)
+async def publish(application: Application, subject: str, payload: bytes, headers: dict[str, str] | None = None) -> None:
+    reply = await application.client.request(subject, payload, 10, headers=headers)
     if "error" in json.loads(reply.data):
         raise Failed(f"{subject}: {reply.data.decode()}")
 
 
 async def publish_again(application: Application, saved: dict[str, Any]) -> None:
-    await publish(application, saved["subject"], base64.b64decode(saved["data"]))
+    lines = base64.b64decode(saved.get("hdrs", "")).decode().splitlines()[1:]
+    headers = dict(line.split(": ", 1) for line in lines if line and not line.startswith("Nats-Expected-"))
+    await publish(application, saved["subject"], base64.b64decode(saved["data"]), headers or None)
 
 
 @contextlib.asynccontextmanager
