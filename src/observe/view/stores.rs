@@ -107,6 +107,7 @@ impl Stores {
         for group in &view.groups {
             let known = self.0.entry(group.key.clone()).or_default();
             known.follow_members(group);
+            known.forget_deleted_streams(group);
             known.follow_loss(group, view.epoch.closed);
         }
     }
@@ -145,6 +146,21 @@ impl GroupStores {
             let before = self.members.get(&peer.id).filter(was_restarted).filter(|_| stored.streams == 0);
             let (is_emptied, stored) = before.map_or((false, stored), |before| (true, before.stored));
             self.members.insert(peer.id, PeerStore { run: peer.server_id.clone(), stored, is_emptied });
+        }
+    }
+
+    /// A peer also comes back empty if the last stream was deleted while it was down. That is certain once every
+    /// peer reports no streams while a quorum has kept running, and must not count at the next restart.
+    fn forget_deleted_streams(&mut self, group: &GroupView) {
+        let running = self.members.values().filter(|member| !member.is_emptied).count() as u64;
+        let has_no_streams = |peer| StoreUsage::of(peer).is_some_and(|stored| stored.streams == 0);
+        if group.led
+            && group.quorum.is_some_and(|quorum| running >= quorum)
+            && group.peers.iter().all(has_no_streams)
+        {
+            for member in self.members.values_mut() {
+                (member.stored, member.is_emptied) = Default::default();
+            }
         }
     }
 
