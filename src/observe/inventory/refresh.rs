@@ -143,6 +143,14 @@ impl InventoryRefresh {
         self.before.hosts.get(&peer).is_some_and(|host| host.run.as_ref() == Some(run))
     }
 
+    /// Whether a quorum of the meta group has been online since the last inventory, so that its log has survived.
+    fn has_kept_quorum(&self, snapshot: &AssetSnapshot) -> bool {
+        let stayed =
+            snapshot.servers.iter().filter(|(peer, server)| self.has_stayed(**peer, &server.run)).count();
+        let size = self.members.as_ref().map(|members| members.len().max(self.before.hosts.len()));
+        size.is_some_and(|size| stayed >= replication::quorum(size))
+    }
+
     /// Whether a server has returned since the last inventory, or had not caught up by then.
     fn was_catching_up(&self, peer: PeerId, run: &Name) -> bool {
         let is_incomplete = || self.before.placements.iter().any(|it| it.condition.is_incomplete(peer));
@@ -192,6 +200,7 @@ struct InventoryBuilder<'a> {
     ahead: ConsumersAhead,
     /// Whether all servers have restarted since the streams were last accounted for.
     is_after_full_restart: bool,
+    has_kept_quorum: bool,
     /// The streams that vanished in a restart of all servers. `awaits_streams` is set while other missing
     /// streams may still load.
     gone: Vec<(AssetKey, BTreeSet<PeerId>)>,
@@ -233,6 +242,7 @@ impl<'a> InventoryBuilder<'a> {
             sequences: StreamSequences::default(),
             ahead: ConsumersAhead::default(),
             is_after_full_restart: refresh.before.continuity.is_broken(snapshot),
+            has_kept_quorum: refresh.has_kept_quorum(snapshot),
             gone: Vec::new(),
             awaits_streams: snapshot.servers.values().any(|server| !server.has_meta_leader),
             orphans: OrphanSearch::new(orphans.cloned(), continuity.seen_ns.max(*taken_ns)),
@@ -378,7 +388,8 @@ impl<'a> InventoryBuilder<'a> {
         }
         self.look_for_loss(asset, later);
         self.orphans.add_listed(asset, |peer| {
-            self.snapshot.servers.get(&peer).is_some_and(|it| !self.refresh.has_stayed(peer, &it.run))
+            !self.has_kept_quorum
+                && self.snapshot.servers.get(&peer).is_some_and(|it| !self.refresh.has_stayed(peer, &it.run))
         });
         let age = (asset.sequence == 0).then(|| between(asset.created_ns, asset.listed_ns));
         self.youngest_empty = self.youngest_empty.into_iter().chain(age).min();
