@@ -29,7 +29,8 @@ route:
       # the old one, so the new crash pages only when the notification is repeated.
       repeat_interval: 15m
     # These warnings need attention although every server is online: a missing route or gateway link (META_104), a
-    # replica that is down or missing messages (META_107), and lost messages (META_109).
+    # replica that is down or missing messages (META_107), and lost messages (META_109). If the last two are
+    # critical, the first route has already taken them.
     - matchers: ['alertname=~"META_(104|107|109)"']
       receiver: notice
       group_by: [alertname, system, group]

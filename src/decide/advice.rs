@@ -5,6 +5,7 @@
 //! purpose. The advice always states that condition and the cost, and gives the command only while a quorum
 //! can commit the removal.
 
+mod caution;
 mod condition;
 mod group;
 mod meta_log;
@@ -18,12 +19,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::name::printable;
 
+pub(crate) use caution::Caution;
 pub use group::{GroupCase, for_disagreement, for_group};
-pub(crate) use meta_log::note_without_a_group;
 #[cfg(test)]
 pub(crate) use meta_log::restart_warning;
+pub(crate) use meta_log::{may_all_be_disabled, note_for_former_peer, note_without_a_group};
 pub use peer::{PeerCase, for_peer};
-pub(crate) use probable_cause::{AdviceContext, for_check_result, restart_can_destroy_data};
+pub(crate) use probable_cause::{AdviceContext, for_check_result};
 
 /// One recommended step for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::advice::Advice;
+use super::advice::{Advice, Caution};
 use super::alert::State;
 use super::check::{self, Cause, CauseKind, Finding, Severity};
 use crate::base::code;
@@ -50,6 +50,9 @@ pub(crate) struct AlertExplanation {
     pub(crate) cause: Option<Cause>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) advice: Vec<Advice>,
+    /// The caution in `page`, for the first line of `check`. Watchers up to 1.0.2 do not send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) caution: Option<Caution>,
     /// The IDs of the peers that are responsible for a group-level alert.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) peers: Vec<String>,

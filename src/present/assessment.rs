@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use super::assets::AssetOverview;
 use crate::base::name::Name;
-use crate::decide::advice::AdviceContext;
+use crate::decide::advice::{AdviceContext, Caution};
 use crate::decide::alert::{Alert, AlertTable, Identity, State};
 use crate::decide::check::{self, CheckResults, Finding, Impact, Severity, Subject, Verdict};
 use crate::decide::watcher_explanations::WatcherExplanations;
@@ -189,7 +189,7 @@ impl<'a> Assessment<'a> {
     /// Returns the summary for a notification about this alert. Returns `None` unless the alert is firing and
     /// the latest poll confirms the fault.
     pub(super) fn page_summary(&self, alert: &Alert) -> Option<String> {
-        let (group, AssessedFinding { finding, .. }) = self.of_alert(alert)?;
+        let (group, assessed @ AssessedFinding { finding, .. }) = self.of_alert(alert)?;
         if alert.state != State::Firing || finding.verdict != Verdict::Fault {
             return None;
         }
@@ -197,24 +197,48 @@ impl<'a> Assessment<'a> {
         let (check_result, now) = (self.check_results.of(finding), self.step.view.epoch.closed);
         let explanations = self.explanations.of(finding).and_then(|explanations| explanations.page.clone());
         explanations.or_else(|| {
-            let (view, findings, diagnosis) = (&self.step.view, group.found, &alert.diagnosis[..]);
             event::page_summary(
                 alert,
                 &check_result,
-                AdviceContext {
-                    view,
-                    group: group.view,
-                    findings,
-                    impact: group.impact(),
-                    diagnosis,
-                    losses: None,
-                },
+                self.advice_context(group, assessed),
                 group.peer_counts(),
                 assets,
                 self.system_name,
                 now,
             )
         })
+    }
+
+    /// Returns the caution for a finding. A running watcher may know more than a command's own polls.
+    pub(super) fn caution_of(
+        &self,
+        group: &GroupAssessment<'a>,
+        assessed: AssessedFinding<'a>,
+    ) -> Option<Caution> {
+        let finding = Some(assessed.finding).filter(|finding| finding.verdict.is_bad())?;
+        let own = Caution::of(&self.check_results.of(finding), self.advice_context(group, assessed));
+        own.max(self.explanations.of(finding).and_then(|explanation| explanation.caution))
+    }
+
+    /// Returns the strongest caution among all findings.
+    pub(super) fn caution(&self) -> Option<Caution> {
+        let groups = self.groups.iter().filter(|group| group.status != Status::Ok);
+        groups.flat_map(|group| group.assessed_findings().filter_map(|it| self.caution_of(group, it))).max()
+    }
+
+    fn advice_context(
+        &self,
+        group: &GroupAssessment<'a>,
+        assessed: AssessedFinding<'a>,
+    ) -> AdviceContext<'a> {
+        AdviceContext {
+            view: &self.step.view,
+            group: group.view,
+            findings: group.found,
+            impact: group.impact(),
+            diagnosis: assessed.alert.map_or(&[], |alert| &alert.diagnosis),
+            losses: None,
+        }
     }
 
     /// Returns a one-line description of a group-wide problem, such as a lost quorum, without the evidence

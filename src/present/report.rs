@@ -108,7 +108,7 @@ impl CheckReport {
             );
         }
         findings.sort_by_key(|finding| Reverse(finding.status()));
-        let (summary, numbers) = summary::of_system(assessment, &findings);
+        let (summary, numbers) = summary::of_system(assessment, &findings, &[]);
         let unconfirmed = assessment.incidents.iter().filter(|alert| assessment.of_alert(alert).is_none());
         let last_known_state = unconfirmed.take(FINDINGS_MAX).map(|alert| reasons::last_known_state(alert));
         Self {

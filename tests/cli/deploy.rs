@@ -211,6 +211,7 @@ fn alertmanager_routes_to_right_receiver() {
         ("MetawatchIncident check=META_104", "warning", "notice"),
         ("MetawatchIncident check=META_002", "warning", "nobody"),
         ("MetawatchIncident check=META_101", "critical", "pager"),
+        ("MetawatchIncident check=META_109", "critical", "pager"),
         ("META_001", "warning", "nobody"),
         ("DiskFull", "critical", "nobody"),
     ];

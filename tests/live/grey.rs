@@ -122,7 +122,7 @@ async fn with_streams(version: Option<&str>) -> Cluster {
 }
 
 #[tokio::test]
-async fn restart_with_empty_volumes_warns() {
+async fn restart_with_empty_volumes_pages() {
     let mut cluster = with_streams(tested_version().as_deref()).await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
@@ -135,7 +135,7 @@ async fn restart_with_empty_volumes_warns() {
     // reconnecting and may miss the event.
     let beat = watch.expect_heartbeat("META_105", |beat| has_open(beat, "META_105")).await;
     let lost: Vec<_> = beat.active.iter().filter(|it| it.check == "META_105").collect();
-    assert!(matches!(lost[..], [one] if one.severity == Severity::Warning), "{beat:?}");
+    assert!(matches!(lost[..], [one] if one.severity == Severity::Critical), "{beat:?}");
 }
 
 /// The election is stuck because one server is down and another has an empty store. This needs 2.12 or later,
@@ -285,7 +285,7 @@ async fn restarted_watcher_detects_empty_volumes() {
     let _sidecar = sidecar_of(&cluster, "s1").await;
     let event = expect(&mut watch, "META_105", State::Firing).await;
     assert!(
-        event.severity == Severity::Warning && event.summary.contains("without their streams"),
+        event.severity == Severity::Critical && event.summary.contains("without their streams"),
         "{event:?}"
     );
 }

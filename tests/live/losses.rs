@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use metawatch::alert::State;
+use metawatch::check::Severity;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
@@ -28,15 +29,20 @@ async fn inventory_that(cluster: &Cluster, is_expected: impl Fn(&str) -> bool) {
     assert!(timeout(LONG, waiting).await.is_ok(), "{}", saved());
 }
 
+/// Runs a command as the system account's admin, and returns its JSON output.
+async fn ask(cluster: &Cluster, arguments: &[&str]) -> Value {
+    let mut command = tokio::process::Command::new(BINARY);
+    command.args(arguments).args(["--format", "json", "--user", "admin", "--password", "admin"]);
+    let output = command.args(["--server", &cluster.urls()]).env_clear().output().await.unwrap();
+    serde_json::from_slice(&output.stdout).unwrap_or_default()
+}
+
 /// Waits until `impact` lists exactly these streams and consumers as lost.
 async fn expect_lost(cluster: &Cluster, wanted: &[&str]) {
     let mut list = Value::Null;
     let polling = async {
         while !names(&list["lost"]).iter().eq(wanted) {
-            let mut impact = tokio::process::Command::new(BINARY);
-            impact.args(["impact", "--format", "json", "--user", "admin", "--password", "admin"]);
-            let output = impact.args(["--server", &cluster.urls()]).env_clear().output().await.unwrap();
-            list = serde_json::from_slice(&output.stdout).unwrap_or_default();
+            list = ask(cluster, &["impact"]).await;
         }
     };
     assert!(timeout(LONG, polling).await.is_ok(), "{list:#}");
@@ -115,4 +121,46 @@ async fn old_backup_reports_lost_but_not_deleted_streams() {
         cluster.boot(server).unwrap();
     }
     expect_lost(&cluster, &["PALLETS"]).await;
+}
+
+/// s1 and s2 form a new group without s3, which then holds the last copy.
+#[tokio::test]
+async fn restart_of_two_disabled_servers_pages() {
+    let mut cluster = Cluster::start(Layout::cluster(3).version(Some("2.15.1"))).await.unwrap();
+    create(&Application(cluster.client("app").await.unwrap()), "ORDERS", 3, 10).await;
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &cluster.urls(), &[]).unwrap();
+    inventory_that(&cluster, |saved| saved.contains("ORDERS")).await;
+    for server in cluster.names() {
+        cluster.set_jetstream(&server, false);
+        cluster.reload(&server).unwrap();
+    }
+    watch
+        .expect_heartbeat("four pages", |beat| {
+            beat.active.iter().filter(|it| it.state == State::Firing).count() == 4
+        })
+        .await;
+    for server in ["s1", "s2"] {
+        cluster.stop(server).await.unwrap();
+    }
+    for server in ["s1", "s2"] {
+        cluster.set_jetstream(server, true);
+        cluster.boot(server).unwrap();
+    }
+    let page = watch
+        .expect("a page", |event| event.check == "META_109" && event.severity == Severity::Critical)
+        .await;
+    let (check, stop) = (ask(&cluster, &["check"]).await, ask(&cluster, &["ok-to-stop", "s3"]).await);
+    for summary in [&page.summary, check["summary"].as_str().unwrap()] {
+        assert!(
+            summary.contains("APP/ORDERS") && summary.contains("Don't restart or reload yet"),
+            "{summary}"
+        );
+    }
+    assert_eq!(
+        (&stop["verdict"], &stop["alerts"][0]["check"]),
+        (&json!("unsafe"), &json!("META_109")),
+        "{stop}"
+    );
+    assert!(stop["notes"].to_string().contains("metawatch explain rejoin"), "{stop}");
 }

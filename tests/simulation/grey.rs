@@ -163,7 +163,7 @@ fn watcher_on_isolated_server_reports_no_peer_offline() {
 
 /// Modelled on the recording `emptied-all-volumes`. In the control scenario, the servers keep their stores.
 #[test]
-fn emptied_volumes_raise_one_warning() {
+fn emptied_volumes_page_once() {
     fn restart_all(mut story: Story, store: &str) -> Outcome {
         let names = story.names.clone();
         story.lasts(1..=1, &each(&names, "@ announces SHUTDOWN; @ crashed"));
@@ -180,8 +180,8 @@ fn emptied_volumes_raise_one_warning() {
         let outcome = restart_all(story, EMPTY);
         outcome.contains_once("META_105 the group");
         outcome.ends_with("META_105 the group firing", "came back without their streams");
-        let warns = |event: &AlertEvent| event.check == "META_105" && event.severity == Severity::Warning;
-        outcome.assert(outcome.events.iter().any(warns), "a warning");
+        let pages = |event: &AlertEvent| event.check == "META_105" && event.severity == Severity::Critical;
+        outcome.assert(outcome.events.iter().any(pages), "a page");
     });
 }
 

@@ -5,6 +5,7 @@
 //! 2.15.4). It states its condition, because the first server's page can go out before the others fail.
 
 use super::{Advice, instruct};
+use crate::base::name::{Name, PeerId};
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, ServerView};
 
 const COMMAND: &str = "metawatch explain meta-log";
@@ -19,8 +20,8 @@ pub(crate) fn restart_warning() -> Advice {
 
 /// Returns the advice for servers that have already restarted without their meta log.
 pub(super) fn for_deleted_orphans() -> Vec<Advice> {
-    let action = "do not restart any other server, because it may hold the last copy of these streams, and would \
-                  delete it too. Copy every store, and restore the streams with these steps";
+    let action = "do not restart or reload any other server, because it may hold the last copy of these streams, and \
+                  would delete it too. Copy every store, and restore the streams with these steps";
     vec![
         Advice { action: action.to_owned(), command: Some(COMMAND.to_owned()) },
         instruct(
@@ -51,12 +52,34 @@ pub(super) fn may_have_disabled_peers(view: &ClusterView, group: &GroupView) -> 
         || (has_unknown_peers && view.servers.iter().any(is_clustered_without_jetstream))
 }
 
-/// Returns the warning for a command that finds no meta group to report on, because no server runs JetStream.
-/// The replies don't show whether any ever did.
-pub(crate) fn note_without_a_group(view: &ClusterView) -> Option<String> {
+/// Whether there is no meta group to report on, because no server runs JetStream. The replies don't show whether
+/// any ever did.
+pub(crate) fn may_all_be_disabled(view: &ClusterView) -> bool {
     let has_group = !view.groups.is_empty() || view.servers.iter().any(|server| server.part == Part::Member);
-    (!has_group && view.servers.iter().any(is_clustered_without_jetstream))
-        .then(|| format!("if these servers had streams, {WARNING}: {COMMAND}"))
+    !has_group && view.servers.iter().any(is_clustered_without_jetstream)
+}
+
+/// Returns the warning for a command that finds no meta group.
+pub(crate) fn note_without_a_group(view: &ClusterView) -> Option<String> {
+    may_all_be_disabled(view).then(|| format!("if these servers had streams, {WARNING}: {COMMAND}"))
+}
+
+/// Returns the note for the stop of a server that runs without JetStream and is no peer. Its reply is the same
+/// whether it has left a meta group or never had JetStream.
+pub(crate) fn note_for_former_peer(view: &ClusterView, server: &str) -> Option<String> {
+    let (name, id) = (Name::new(server), PeerId::of_server(server));
+    let is_disabled = view.servers.iter().any(|it| it.name == name && is_clustered_without_jetstream(it));
+    // A healthy peer of that name is another server, in another domain.
+    let may_be_peer = |group: &GroupView| {
+        group.authority.as_ref().is_none_or(|leader| !leader.complete)
+            || group.peer(id).is_some_and(|peer| peer.member && peer.answer == Answer::Disabled)
+    };
+    (is_disabled && !view.groups.iter().any(may_be_peer)).then(|| {
+        format!(
+            "{name} is running without JetStream, and is not a peer. If it has ever held streams, starting it \
+             again deletes them, so copy its store first. See `metawatch explain rejoin`"
+        )
+    })
 }
 
 fn is_clustered_without_jetstream(server: &ServerView) -> bool {

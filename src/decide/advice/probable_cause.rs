@@ -52,16 +52,6 @@ pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContex
     if needs_warning && !is_too_late { warn_first(steps) } else { steps }
 }
 
-/// Whether the obvious response to this fault, which is to restart a server or its host, can destroy data.
-pub(crate) fn restart_can_destroy_data(check_result: &CheckResult, context: AdviceContext<'_>) -> bool {
-    let cannot_write = [ProbableCause::CannotWrite, ProbableCause::ReplicasCannotWrite];
-    check_result.has_write_errors
-        || check_result.probable_cause.is_some_and(|cause| cannot_write.contains(&cause))
-        // A server that was removed gets other advice, but would delete its streams too.
-        || check_result.cause() == Some(CauseKind::JetstreamDisabled)
-        || for_check_result(check_result, context).iter().any(Advice::is_restart_warning)
-}
-
 fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec<Advice> {
     let probable_cause = check_result.probable_cause.unwrap_or(ProbableCause::Plain(CauseKind::Unknown));
     let peer = check_result.peer.and_then(|id| context.group.peer(id));

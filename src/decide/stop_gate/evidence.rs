@@ -10,6 +10,7 @@ use super::snapshots::GroupSnapshots;
 use super::{REPLICATED, StopRequest, any};
 use crate::base::name::{Name, PeerId, ShortNames, join_some, printable};
 use crate::base::stamp::Stamp;
+use crate::decide::advice::note_for_former_peer;
 use crate::decide::open_alert::forbidding;
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
@@ -70,6 +71,7 @@ impl GateEvidence {
         };
         let mut decision = GateDecision { short_names: self.short_names(), ..GateDecision::default() };
         groups.iter().for_each(|group| decision.merge(self.of_group(stop, group)));
+        decision.notes.extend(stop.servers.iter().filter_map(|name| note_for_former_peer(&self.last, name)));
         if let Some(unreachable) = unreachable.filter(|_| stop.group.is_none()) {
             let list =
                 if stop.any && unreachable.forbids_ok { &mut decision.unknown } else { &mut decision.notes };

@@ -76,7 +76,14 @@ impl MessageLoss {
         self.runs.extend(runs);
         if self.named.len() < NAMED_MAX {
             self.named.push(stream);
+        } else if stream.was_orphan && !self.has_orphans() {
+            // Only a named stream shows that the loss is critical.
+            self.named[0] = stream;
         }
+    }
+
+    pub(crate) fn has_orphans(&self) -> bool {
+        self.named.iter().any(|stream| stream.was_orphan)
     }
 
     pub(super) fn names(&self, label: &str) -> bool {

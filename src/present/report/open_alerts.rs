@@ -28,6 +28,7 @@ pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplan
         page: assessment.page_summary(alert),
         cause,
         advice,
+        caution: assessment.caution_of(group, assessed),
         peers,
         is_impact_local: assessment.check_results.of(assessed.finding).is_impact_local,
     }
@@ -56,7 +57,8 @@ impl CheckReport {
         assessment: &Assessment<'_>,
         rules: &Rules,
     ) -> Self {
-        let added: Vec<_> = alerts.iter().filter_map(|alert| finding(alert, assessment, rules)).collect();
+        let with_alert = |alert| Some((finding(alert, assessment, rules)?, alert));
+        let (added, added_alerts): (Vec<_>, Vec<_>) = alerts.iter().filter_map(with_alert).unzip();
         if added.is_empty() {
             return self;
         }
@@ -78,7 +80,7 @@ impl CheckReport {
         }
         let mut assessment = assessment.clone();
         assessment.status = status;
-        self.summary = summary::of_system(&assessment, &self.findings).0;
+        self.summary = summary::of_system(&assessment, &self.findings, &added_alerts).0;
         (self.status, self.code) = (status, status.code());
         self
     }

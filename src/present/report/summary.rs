@@ -1,9 +1,11 @@
 //! The first line of a report: one short sentence. The findings and their reasons follow below it.
 
 use super::finding::FindingReport;
-use crate::base::name::shortened;
+use crate::base::name::{printable, shortened};
+use crate::decide::advice::{Caution, may_all_be_disabled};
 use crate::decide::asset_text::counted;
 use crate::decide::check::Verdict;
+use crate::decide::open_alert::OpenAlert;
 use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
 use crate::publish::event;
 
@@ -20,10 +22,15 @@ enum Form {
     Note,
 }
 
-/// Returns the summary line and its notes. The line gives the worst problem and the peer counts, and counts
-/// that don't fit go into the notes. `findings` must be sorted worst first.
-pub(super) fn of_system(assessment: &Assessment<'_>, findings: &[FindingReport]) -> (String, Vec<String>) {
-    let problem = problem(assessment, findings);
+/// Returns the summary line and its notes. The line gives the worst problem, the caution and the peer counts,
+/// and counts that don't fit go into the notes. `findings` must be sorted worst first. `alerts` are the
+/// watcher's alerts from which some of them were made.
+pub(super) fn of_system(
+    assessment: &Assessment<'_>,
+    findings: &[FindingReport],
+    alerts: &[&OpenAlert],
+) -> (String, Vec<String>) {
+    let problem = problem(assessment, findings, alerts);
     let worst = findings.iter().find(|finding| finding.is_bad() && finding.status() == assessment.status);
     let numbers_in = |form| numbers(assessment, findings, worst.map(|finding| finding.group.as_str()), form);
     let fitting = |numbers: &[String]| {
@@ -37,11 +44,24 @@ pub(super) fn of_system(assessment: &Assessment<'_>, findings: &[FindingReport])
     (line, if assessment.status == Status::Ok { Vec::new() } else { numbers_in(Form::Note) })
 }
 
+/// Words the caution. Without a meta group there is no finding, and the servers may never have had JetStream.
+fn caution(assessment: &Assessment<'_>, alerts: &[&OpenAlert]) -> Option<String> {
+    let caution =
+        alerts.iter().map(|alert| alert.explanation.caution).fold(assessment.caution(), Option::max);
+    let without_group = || {
+        let text = Caution::RestartOrReload.text();
+        may_all_be_disabled(&assessment.step.view).then(|| format!("{text} if the servers had streams"))
+    };
+    caution.map(|caution| caution.text().to_owned()).or_else(without_group)
+}
+
 /// Describes the problem that determines the overall status, and counts the other findings with that status.
-fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<String> {
+/// Only the description is shortened to fit, never the count or the caution.
+fn problem(assessment: &Assessment<'_>, findings: &[FindingReport], alerts: &[&OpenAlert]) -> Option<String> {
     let Assessment { step, status, groups, incidents, unknown, .. } = assessment;
     let mut worst = findings.iter().filter(|finding| finding.is_bad() && finding.status() == *status);
-    let text = match (worst.next(), status) {
+    let first = worst.next();
+    let text = match (first, status) {
         (Some(first), _) if first.peer.is_some() && groups.len() > 1 => {
             format!("{}: {}", first.group, first.summary)
         }
@@ -65,12 +85,15 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<St
     };
     let (parts, others): (Vec<_>, Vec<_>) =
         worst.partition(|finding| finding.is_part_of_lost_quorum(findings));
-    let more = match (others.len() as u64, parts.len() as u64) {
+    let mut more = match (others.len() as u64, parts.len() as u64) {
         (0, 0) => String::new(),
         (0, parts) => format!(" ({} missing)", counted(parts, "peer")),
         (others, _) => format!(" (and {})", counted(others, "more problem")),
     };
+    more.extend(caution(assessment, alerts).map(|caution| format!(". {caution}")));
     let room = SUMMARY_MAX - more.len();
+    let text =
+        first.filter(|_| text.len() > room).and_then(|it| watcher_headline(alerts, it)).unwrap_or(text);
     let text = if text.len() > room { step.view.short_names().apply(&text) } else { text };
     Some(shortened(&text, room) + &more)
 }
@@ -87,6 +110,12 @@ fn headline(assessment: &Assessment<'_>, report: &FindingReport) -> Option<Strin
         .find(is_reported)
         .filter(|_| report.peer.is_none() && report.held.is_none())?;
     Some(assessment.group_headline(group, assessed))
+}
+
+/// Returns the short headline of the watcher's alert, if `report` was made from one about a whole group.
+fn watcher_headline(alerts: &[&OpenAlert], report: &FindingReport) -> Option<String> {
+    let alert = alerts.iter().find(|alert| alert.check == report.check && alert.group == report.group)?;
+    alert.explanation.headline.as_deref().map(|headline| printable(headline).into_owned())
 }
 
 /// Returns the peer counts of each group, or totals if there are many groups. A group with a group-wide fault

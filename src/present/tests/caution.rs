@@ -2,17 +2,22 @@
 
 use super::watcher_explanations::System;
 
-const CAUTION: &str = ". Don't restart yet.";
+const NO_RESTART: &str = ". Don't restart yet.";
+const NO_RELOAD: &str = ". Don't restart or reload yet.";
 const READ_ONLY: &str =
     "replies HEALTHZ JetStream meta layer write error: write 1.blk: read-only file system";
 
-/// Returns the summaries of the open alerts, which must be the same in heartbeats and on the status page. In
-/// `lines`, `#` stands for the part that the servers' names share.
-fn summaries(prefix: &str, cluster: &str, lines: &[(u32, &str)]) -> Vec<String> {
+/// In `lines`, `#` stands for the part that the servers' names share.
+fn system(prefix: &str, cluster: &str, lines: &[(u32, &str)]) -> System {
     let header = format!("group #1 #2 #3 leader #1 version 2.14 cluster {cluster}").replace('#', prefix);
     let lines: Vec<_> = lines.iter().map(|(seconds, line)| (*seconds, line.replace('#', prefix))).collect();
     let lines: Vec<_> = lines.iter().map(|(seconds, line)| (*seconds, line.as_str())).collect();
-    let system = System::with_header(&header, &lines);
+    System::with_header(&header, &lines)
+}
+
+/// Returns the summaries of the open alerts, which must be the same in heartbeats and on the status page.
+fn summaries(prefix: &str, cluster: &str, lines: &[(u32, &str)]) -> Vec<String> {
+    let system = system(prefix, cluster, lines);
     let (assessment, pipeline) = (system.watcher.assessment(), &system.watcher.pipeline);
     let summaries = assessment.incidents.iter().map(|alert| {
         let summary = pipeline.summary_of(alert, assessment.step).unwrap();
@@ -26,7 +31,10 @@ fn summaries(prefix: &str, cluster: &str, lines: &[(u32, &str)]) -> Vec<String> 
 fn summary_warns_only_where_a_restart_can_destroy_data() {
     let cannot_write = format!("#1 says #3 lost 11s; #3 {READ_ONLY}");
     for (fault, expected) in [
-        ("#3 disabled; #1 says #3 lost 20s", "s3 is offline (JetStream disabled). Don't restart yet"),
+        (
+            "#3 disabled; #1 says #3 lost 20s",
+            "s3 is offline (JetStream disabled). Don't restart or reload yet",
+        ),
         (&cannot_write, "s3 cannot write to its disk. Don't restart yet"),
         ("#3 crashed; #1 says #3 lost 20s", "s3 crashed"),
     ] {
@@ -36,7 +44,7 @@ fn summary_warns_only_where_a_restart_can_destroy_data() {
         );
     }
     let crashes = summaries("s", "prod", &[(20, "#2 crashed; #3 crashed; nobody leads")]);
-    assert!(crashes.len() == 3 && !crashes.concat().contains(CAUTION), "{crashes:#?}");
+    assert!(crashes.len() == 3 && !crashes.concat().contains("Don't"), "{crashes:#?}");
 }
 
 #[test]
@@ -44,18 +52,60 @@ fn caution_and_server_fit_beside_long_names() {
     let (long_prefix, long_cluster) = ("production-europe-west-jetstream-nats-0", "c".repeat(40));
     let two_read_only = format!("nobody leads; #2 {READ_ONLY}; #3 {READ_ONLY}");
     for (prefix, cluster) in [("s0", "prod"), (long_prefix, "prod"), (long_prefix, &long_cluster)] {
-        for fault in [
-            "#3 disabled; #1 says #3 lost 20s",
-            "#2 disabled; #3 disabled; nobody leads",
-            "#1 disabled; #2 disabled; #3 disabled",
-            &two_read_only,
+        for (fault, caution) in [
+            ("#3 disabled; #1 says #3 lost 20s", NO_RELOAD),
+            ("#2 disabled; #3 disabled; nobody leads", NO_RELOAD),
+            ("#1 disabled; #2 disabled; #3 disabled", NO_RELOAD),
+            (&two_read_only, NO_RESTART),
         ] {
             let summaries = summaries(prefix, cluster, &[(40, fault)]);
             assert!(summaries.concat().contains("03"), "{summaries:#?}");
             for summary in &summaries {
-                let is_whole = summary.contains(CAUTION) && !summary.contains("… ");
+                let is_whole = summary.contains(caution) && !summary.contains("… ");
                 assert!(is_whole && summary.chars().count() <= 109, "{summaries:#?}");
             }
         }
     }
+}
+
+#[test]
+fn caution_does_not_cost_a_long_host_name() {
+    let fault = [(20, "#3 disabled; #1 says #3 lost 20s")];
+    assert_eq!(
+        summaries("production-europe-west-jetstream-nats-0", "production", &fault),
+        [
+            "production: production-europe-west-jetstream-nats-03 has no JetStream. Don't restart or reload yet."
+        ]
+    );
+}
+
+#[test]
+fn first_line_of_check_keeps_the_caution_when_it_is_shortened() {
+    let cannot_write = format!("#1 says #3 lost 11s; #3 {READ_ONLY}");
+    for prefix in ["s", &"nats-".repeat(30)] {
+        for (fault, caution) in [
+            ("#3 disabled; #1 says #3 lost 20s", Some(NO_RELOAD)),
+            ("#2 disabled; #3 disabled; nobody leads", Some(NO_RELOAD)),
+            ("#1 disabled; #2 disabled; #3 disabled", Some(NO_RELOAD)),
+            ("#2 crashed; #3 disabled; nobody leads", Some(NO_RELOAD)),
+            (&cannot_write, Some(NO_RESTART)),
+            ("#3 crashed; #1 says #3 lost 20s", None),
+        ] {
+            let mut system = system(prefix, "prod", &[(40, fault)]);
+            let line = system.command(true).check().summary.replace(';', ".") + ".";
+            assert!(caution.map_or(!line.contains("Don't"), |it| line.contains(it)), "{fault}: {line}");
+            assert!(line.len() <= 141 && (prefix != "s" || !line.contains('…')), "{line}");
+        }
+    }
+}
+
+#[test]
+fn first_line_of_check_warns_without_a_watcher() {
+    let line = |fault| system("s", "prod", &[(40, fault)]).command(false).check().summary;
+    assert!(line("#2 disabled; #3 disabled; nobody leads").contains("Don't restart or reload yet"));
+    let without_group = line("#1 disabled; #2 disabled; #3 disabled");
+    assert!(
+        without_group.ends_with(". Don't restart or reload yet if the servers had streams"),
+        "{without_group}"
+    );
 }

@@ -61,12 +61,15 @@ impl Observer {
         self.last.as_mut().unwrap().adopt_causes(alerts, &self.pipeline.settings().rules);
     }
 
+    pub(super) fn check(&self) -> CheckReport {
+        let (assessment, rules) = (self.assessment(), &self.pipeline.settings().rules);
+        CheckReport::brief(&assessment, 1).with_alerts(&self.pipeline.watcher_alerts, &assessment, rules)
+    }
+
     /// Returns the status, summary, cause and advice that `check` reports for the worst problem, and the
     /// affected peers.
     fn explanation_json(&self) -> Value {
-        let (assessment, rules) = (self.assessment(), &self.pipeline.settings().rules);
-        let report =
-            CheckReport::brief(&assessment, 1).with_alerts(&self.pipeline.watcher_alerts, &assessment, rules);
+        let report = self.check();
         let worst = &report.findings[0];
         let peers: BTreeSet<_> =
             report.bad().filter_map(|finding| finding.peer.as_ref()?.name.as_ref()).collect();

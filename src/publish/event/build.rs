@@ -12,7 +12,7 @@ use super::{
 };
 use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::{Stamp, millis};
-use crate::decide::advice::{self, AdviceContext};
+use crate::decide::advice::{self, AdviceContext, Caution};
 use crate::decide::alert::{Alert, Reason, Transition};
 use crate::decide::catch_up::CatchUpState;
 use crate::decide::check::clusters;
@@ -84,8 +84,7 @@ pub(crate) fn build(
     } else {
         event_text(transition, result, check, group, PeerCounts::new(group, impact, context.findings), now)
     };
-    words.has_caution =
-        reported.is_some_and(|result| advice::restart_can_destroy_data(result, advice_context));
+    words.caution = reported.and_then(|result| Caution::of(result, advice_context));
     let summary = summarize(transition, words, &Labels::new(system_name, group, peer, result), &mut details);
     let condition = check.about == check::Subject::Condition;
     let mut event = AlertEvent {
@@ -136,7 +135,7 @@ pub(crate) fn page_summary(
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
     let transition = Transition { alert: alert.clone(), reason: Reason::Observed, finding: None };
     let mut words = event_text(&transition, Some(result), check, group, counts, now);
-    words.has_caution = advice::restart_can_destroy_data(result, context);
+    words.caution = Caution::of(result, context);
     let assets = report.filter(|_| carries_impact(check.code)).map(|report| report.impact.clone());
     let possible_impact = possible_impact(alert, Some(result), report);
     let local_impact = assets.clone().filter(|_| is_impact_local(group, Some(result)));
@@ -182,7 +181,7 @@ fn event_text(
 /// Returns the one-line summary, and stores the full description in `details`.
 fn summarize(
     Transition { alert, .. }: &Transition,
-    EventText { mut headline, brief_headlines, peers, mut description, has_caution }: EventText,
+    EventText { mut headline, brief_headlines, peers, mut description, caution }: EventText,
     labels: &Labels,
     details: &mut Details,
 ) -> String {
@@ -222,7 +221,7 @@ fn summarize(
         impact,
         impact_kind: kind,
         peers: peers.as_deref(),
-        has_caution,
+        caution,
     }
     .line()
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use crate::base::code;
 use crate::base::name::{Name, join_some, thousands};
 use crate::base::stamp::{Stamp, human_duration};
+use crate::decide::advice::Caution;
 use crate::decide::alert::{Alert, Reason, State};
 use crate::decide::check::attribution::Attribution;
 use crate::decide::check::clusters;
@@ -34,8 +35,7 @@ pub(super) struct EventText {
     pub(super) peers: Option<String>,
     /// The long form of the headline and the peer count.
     pub(super) description: String,
-    /// Whether the summary must warn against a restart.
-    pub(super) has_caution: bool,
+    pub(super) caution: Option<Caution>,
 }
 
 impl EventText {
@@ -108,6 +108,10 @@ pub(super) fn of_peer(
     now: Stamp,
 ) -> EventText {
     let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));
+    // The caution for disabled JetStream leaves little room beside a long host name.
+    let is_disabled =
+        alert.is_open() && result.is_some_and(|it| it.cause() == Some(CauseKind::JetstreamDisabled));
+    let brief_headlines = Vec::from_iter(is_disabled.then(|| format!("{name} has no JetStream")));
     let headline = match alert.state {
         State::Firing => {
             let usual = result.filter(|result| result.problem.words.is_none());
@@ -144,7 +148,7 @@ pub(super) fn of_peer(
             if let Some(peers) = text.peers.as_ref().filter(|_| has_crashed && was_leader) {
                 text.description = format!("{in_full}{confirmed}. It was the meta leader. {peers}");
             }
-            return text;
+            return EventText { brief_headlines, ..text };
         }
         State::Suspected => suspected(name, result),
         State::Resolved if reason == Reason::Removed => format!("{name} was removed from the meta group"),
@@ -156,7 +160,7 @@ pub(super) fn of_peer(
             None => format!("{name} is back after {duration}"),
         },
     };
-    EventText::with_peers(headline.clone(), &headline, group, counts)
+    EventText { brief_headlines, ..EventText::with_peers(headline.clone(), &headline, group, counts) }
 }
 
 /// Returns the text of an event about a whole group.
@@ -191,7 +195,7 @@ pub(super) fn of_group(
             peers: peers_responding(group).filter(|_| absentees.is_none()),
             headline: absentees.map_or(headline.to_owned(), |absentees| format!("{headline}. {absentees}")),
             description,
-            has_caution: false,
+            caution: None,
         };
     }
     let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));

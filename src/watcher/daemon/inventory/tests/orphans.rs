@@ -48,8 +48,53 @@ fn deleted_orphans_are_reported_after_a_takeover() {
         let events = watcher.run(10);
         let alert = events.iter().find(|event| event["check"] == "META_109").expect("an alert");
         assert_description_has(alert, "APP/A and 3 more did not come back");
+        assert_eq!(alert["severity"], "critical");
         assert_eq!(lost(&watcher), ALL);
     }
+}
+
+/// Returns the state and the severity of each event of META_109.
+fn severities(events: &[Value]) -> Vec<String> {
+    let words = |event: &Value| ["state", "severity"].map(|it| event[it].as_str().unwrap()).join(" ");
+    events.iter().filter(|event| event["check"] == "META_109").map(words).collect()
+}
+
+/// A page that outlived its cause would also keep blocking `ok-to-stop`.
+#[test]
+fn page_for_orphans_resolves_while_a_later_loss_stays_a_warning() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    watcher.cluster.assets = [("NEW".into(), vec![1])].into();
+    assert_eq!(severities(&watcher.run(10)), ["firing critical"]);
+    watcher.cluster.now = watcher.cluster.now.plus(Duration::from_secs(560));
+    watcher.cluster.store(1, "NEW", [0, 0, 0]);
+    watcher.run(5);
+    assert_eq!(severities(&watcher.run(40)), ["resolved critical", "firing warning"]);
+}
+
+#[test]
+fn orphans_page_beside_more_losses_than_can_be_named() {
+    let others: Vec<String> = (0..100).map(|number| format!("R{number}")).collect();
+    let mut watcher = after_restart(&[1, 2, 3]);
+    watcher.cluster.assets.extend(others.iter().map(|name| (name.clone(), vec![1])));
+    watcher.run(5);
+    watcher.cluster.assets.retain(|name, _| others.contains(name));
+    others.iter().for_each(|name| watcher.cluster.store(1, name, [0, 0, 0]));
+    assert_eq!(severities(&watcher.run(5)), ["firing critical"]);
+}
+
+/// The streams of the only peer never get Raft nodes, whatever their replica count.
+#[test]
+fn deletion_after_a_restart_of_the_only_peer_is_silent() {
+    let mut watcher = Watcher::new(FakeCluster::new(1, &[("A", &[1]), ("B", &[1])]));
+    ["A", "B"].iter().for_each(|stream| stop_raft_node(&mut watcher.cluster, 1, stream));
+    watcher.run(3);
+    watcher.cluster.restarts.push(1);
+    watcher.cluster.leaderless = true;
+    watcher.run(3);
+    watcher.cluster.leaderless = false;
+    watcher.run(10);
+    watcher.cluster.assets.remove("B");
+    assert_eq!(severities(&watcher.run(10)), [""; 0]);
 }
 
 #[test]
@@ -118,11 +163,11 @@ fn alert_for_deleted_orphans_warns_against_restarts() {
     let alert = events.iter().find(|event| event["check"] == "META_109").expect("an alert");
     assert_eq!(
         alert["summary"],
-        "c: APP/A and 3 more did not come back (lost or deleted). Don't restart yet."
+        "c: APP/A and 3 more did not come back (lost or deleted). Don't restart or reload yet."
     );
     assert_eq!(alert["advice"][0]["command"], "metawatch explain meta-log");
     let advice = alert["advice"].to_string();
-    assert!(advice.contains("do not restart any other server"), "{advice}");
+    assert!(advice.contains("do not restart or reload any other server"), "{advice}");
     assert!(!advice.contains("late-restore") && !advice.contains("R3"), "{advice}");
 }
 
@@ -165,6 +210,19 @@ fn deletion_after_a_healthy_restart_is_silent() {
         }
         assert_eq!(lost(&watcher), [""; 0], "{restarted:?}, {wait} s");
     }
+}
+
+/// The only replicated stream is deleted while s3 restarts, so no other can show that the meta log has survived.
+#[test]
+fn deletion_during_a_rolling_restart_is_silent() {
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[("OLD", &[1, 2, 3]), ("ON1", &[1])]));
+    watcher.run(3);
+    watcher.cluster.restarts.push(3);
+    watcher.cluster.assets.insert("OLD".into(), vec![3]);
+    stop_raft_node(&mut watcher.cluster, 3, "OLD");
+    watcher.run(3);
+    watcher.cluster.assets.clear();
+    assert_eq!(severities(&watcher.run(10)), [""; 0]);
 }
 
 #[test]

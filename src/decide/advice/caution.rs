@@ -1,0 +1,38 @@
+//! The warning for summaries and the first line of `check`, which are all that many people see of a fault.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Advice, AdviceContext, for_check_result};
+use crate::decide::check::{CauseKind, CheckResult, ProbableCause};
+
+/// What not to do yet, because it can destroy data. A later variant includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Caution {
+    /// A server cannot write, so its latest messages may be only in the page cache.
+    Restart,
+    /// A server may have deleted its meta log. A reload that enables JetStream again has the same effect as a
+    /// restart (measured on 2.10.25 to 2.15.4).
+    #[serde(other)]
+    RestartOrReload,
+}
+
+impl Caution {
+    /// Returns the caution for a fault to which the obvious response can destroy data.
+    pub(crate) fn of(check_result: &CheckResult, context: AdviceContext<'_>) -> Option<Self> {
+        // A server that was removed gets other advice, but would delete its streams too.
+        let may_lack_meta_log = check_result.cause() == Some(CauseKind::JetstreamDisabled)
+            || for_check_result(check_result, context).iter().any(Advice::is_restart_warning);
+        let write_errors = [ProbableCause::CannotWrite, ProbableCause::ReplicasCannotWrite];
+        let cannot_write = check_result.has_write_errors
+            || check_result.probable_cause.is_some_and(|cause| write_errors.contains(&cause));
+        may_lack_meta_log.then_some(Self::RestartOrReload).or(cannot_write.then_some(Self::Restart))
+    }
+
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Self::Restart => "Don't restart yet",
+            Self::RestartOrReload => "Don't restart or reload yet",
+        }
+    }
+}
