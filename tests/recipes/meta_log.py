@@ -190,7 +190,8 @@ async def restore(operator: Operator) -> None:
             f"""jq 'del(.Created, .Name)' {file} > saved.json && nats consumer add {stream} --config saved.json"""
         )
         operator.notes.append(f"{stream} > {consumer} was created again")
-    await operator.gate("--any")
+    # A page for deleted orphans blocks this for 10 minutes.
+    await operator.gate("--any", 1800)
     for saved in new_messages:
         await publish_again(operator.application, saved)
     for stream in re.findall(r"(?m)^INTEREST (\S+)", output):
@@ -242,7 +243,7 @@ async def fail_and_recover(operator: Operator, full: tuple[str, ...] = ()) -> No
 
 
 async def ignore_the_warning(operator: Operator) -> None:
-    """The control: a plain restart must lose every stream, and META_109 must report each one."""
+    """The control: a plain restart must lose every stream, and META_109 must page and report each one."""
     application, expected = operator.application, {stream.name for stream in operator.streams()}
 
     async def restart_deletes_all() -> bool:
@@ -252,7 +253,7 @@ async def ignore_the_warning(operator: Operator) -> None:
     async def is_reported() -> bool:
         _, impact = await operator.servers.attempt("metawatch impact --format json 2>/dev/null")
         lost = {entry["stream"] for entry in json.loads(impact)["lost"]}
-        return lost >= expected and any(event["check"] == "META_109" for event in operator.events)
+        return lost >= expected and any((it["check"], it["severity"]) == ("META_109", "critical") for it in operator.events)
 
     await (fill_disks(operator, ALL) if deletes_log_when_full(operator) else reload_without_jetstream(operator))
     await expect_warning(operator)

@@ -12,6 +12,8 @@ TIMEOUT = 120
 MAX_FILE = 100_000_000
 # Each trial has its own loopback address, so that trials side by side cannot take each other's ports.
 HOST = socket.inet_ntoa((127 << 24 | os.getpid()).to_bytes(4, "big"))
+# The kernel can offer a port again until its server has started.
+RESERVED_PORTS: set[int] = set()
 
 CONFIGURATION = """
 server_name: {server_name}
@@ -56,7 +58,11 @@ async def until(what: str, condition: Callable[[], Awaitable[bool]], seconds: fl
 def free_port() -> int:
     with socket.socket() as listener:
         listener.bind((HOST, 0))
-        return int(listener.getsockname()[1])
+        port = int(listener.getsockname()[1])
+    if port in RESERVED_PORTS:
+        return free_port()
+    RESERVED_PORTS.add(port)
+    return port
 
 
 class Servers:
