@@ -213,6 +213,12 @@ impl AssetKey {
     }
 }
 
+impl ReachedLimits {
+    pub(crate) fn any(self) -> bool {
+        self.files || self.memory
+    }
+}
+
 impl AssetSnapshot {
     pub(crate) fn new(began: Stamp) -> Self {
         let (servers, failures, assets, accounts, voters, health, faults, samples, origins) =

@@ -252,7 +252,8 @@ impl<'a> Evidence<'a> {
         let is_alone = |peer| latest.servers.get(peer).is_some_and(|server| server.is_only_peer);
         let is_replicated = members.len() > 1 || (settings.replicas > 1 && !members.iter().any(is_alone));
         let leader = leader_of(asset, is_replicated);
-        let comparison = Comparison::of(before, asset, latest.began.since(earlier.began));
+        let comparison = Comparison::of(before, asset, latest.began.since(earlier.began))
+            .excusing(settings.retention, |peer| self.has_missed_removals(peer, leader, members.len()));
         let judge = |peer| (peer, self.replica(peer, leader, target, comparison.gap(peer), is_replicated));
         let replicas: BTreeMap<PeerId, JudgedReplica> = members.iter().copied().map(judge).collect();
         let counted = earlier.voters.get(&key.account);
@@ -353,6 +354,16 @@ impl<'a> Evidence<'a> {
             .zip(self.before.settings.log_in_memory)
             .is_some_and(|(limits, in_memory)| if in_memory { limits.memory } else { limits.files });
         is_reached && (self.key.consumer.is_none() || own.has_raft_node)
+    }
+
+    /// Whether this replica is full while the others keep working. It then ignores purges and acknowledgements, so
+    /// it can have more messages than a complete replica. A leader alone isn't enough, because full replicas still
+    /// vote, and can elect one that has a gap.
+    fn has_missed_removals(&self, peer: PeerId, leader: Option<&Replica>, members: usize) -> bool {
+        let Some(leader) = leader.filter(|leader| !self.is_at_limit(leader)) else { return false };
+        let works = |own: &&Replica| own.leader == Some(leader.server) && !self.is_at_limit(own);
+        self.asset.replica(peer).is_some_and(|own| self.is_at_limit(own))
+            && self.asset.replicas.iter().filter(works).count() >= quorum(members)
     }
 
     /// Whether the leader cannot write but still has a follower. Before 2.14, such a leader rejects every

@@ -3,12 +3,13 @@
 import asyncio
 import contextlib
 import json
+import shutil
 from functools import partial
 
 import nats
-from recipes import ALL, Operator, Recipe
+from recipes import ALL, FIVE, Operator, Recipe
 from saved_streams import publish
-from servers import until
+from servers import Failed, until
 from write_errors import STREAMS, finish, wait_for_page
 
 LIMIT, RAISED = "20M", "1G"
@@ -106,11 +107,137 @@ async def restart_while_allowed(operator: Operator, first: tuple[str, ...]) -> N
     await lower_max_bytes(operator)
 
 
+async def fill_server(operator: Operator, server: str, messages: int = 10**6) -> None:
+    """Fills one server through an R1 stream, up to its limit or with this many messages."""
+    name = f"EXTRA{server}"
+    await operator.application.insist(f"STREAM.CREATE.{name}", {"name": name, "placement": {"tags": [server]}})
+    await asyncio.sleep(1)
+    for _ in range(messages):
+        if "error" in json.loads((await operator.application.client.request(name, MESSAGE, 10)).data):
+            break
+
+
+async def add_idle_stream(operator: Operator) -> None:
+    await operator.application.insist("STREAM.CREATE.IDLE", {"name": "IDLE", "num_replicas": 3})
+    config = {"durable_name": "reader", "ack_policy": "none"}
+    await operator.application.insist("CONSUMER.DURABLE.CREATE.IDLE.reader", {"stream_name": "IDLE", "config": config})
+    await operator.messages_on_leader("IDLE")
+
+
+async def may_stop(operator: Operator, server: str) -> bool:
+    """Waits as the manual says, so that an answer which flaps counts as an OK."""
+    is_allowed, answer = await operator.servers.attempt(f"metawatch ok-to-stop {server} --wait 60s 2>/dev/null")
+    operator.notes.append(answer.splitlines()[0])
+    return is_allowed
+
+
+async def replace_disks(operator: Operator) -> None:
+    """The operator takes "a larger disk" for a new one. The first server cannot refill, so no other may follow."""
+    replaced = []
+    await fill(operator, "file")
+    operator.servers.limits["max_file_store"] = RAISED
+    for server in ("s1", "s2"):
+        if await may_stop(operator, server):
+            await operator.servers.stop(server)
+            shutil.rmtree(operator.servers.store(server))
+            await operator.servers.start(server)
+            await asyncio.sleep(10)
+            replaced.append(server)
+    if replaced != ["s1"]:
+        raise Failed(f"ok-to-stop allowed new disks for {replaced}")
+    await lower_max_bytes(operator)
+
+
+async def restart_one_that_was_catching_up(operator: Operator) -> None:
+    """s3 fills up halfway through a catch-up. Before 2.12, it is then elected although it lacks messages."""
+    servers, application, count = operator.servers, operator.application, 120
+    await add_idle_stream(operator)
+    await fill_server(operator, "s3", 175)
+    await servers.stop("s3")
+    await operator.messages_on_leader("IDLE")
+    for _ in range(count):
+        await publish(application, "IDLE", bytes(50_000))
+    await application.writes_again()
+    await servers.start("s3")
+    await asyncio.sleep(20)
+    await asyncio.gather(fill_server(operator, "s1"), fill_server(operator, "s2"))
+    await asyncio.sleep(25)
+    servers.limits["max_file_store"] = RAISED
+    await operator.gate("s3")
+    await restart(operator, "s3")
+    sequences = {server: state["last_seq"] for server, state in (await operator.replica_states("IDLE")).items()}
+    leader = (await application.ask("STREAM.INFO.IDLE")).get("cluster", {}).get("leader")
+    operator.notes.append(f"the replicas stopped at {sorted(sequences.items())}, and the leader is {leader}")
+    if await may_stop(operator, "s2"):
+        await restart(operator, "s2")
+    else:
+        await servers.stop("s3")
+        for server in ("s1", "s2"):
+            await servers.insist(f"nats stream edit EXTRA{server} --max-bytes 1MB --force")
+        await application.writes_again()
+        await operator.messages_on_leader("IDLE")
+        await servers.start("s3")
+    await asyncio.sleep(15)
+    reader = await application.client.jetstream().pull_subscribe_bind("reader", "IDLE")
+    received = 0
+    with contextlib.suppress(TimeoutError):
+        while received < count:
+            received += len(await reader.fetch(count, 20))
+    if received < count:
+        raise Failed(f"a consumer missed {count - received} of {count} messages")
+    # On 2.10, s3 notices that it is behind only when the stream gets another message.
+    await publish(application, "IDLE", b"message")
+    await operator.gate("s1")
+    await restart(operator, "s1")
+    await resume(operator)
+
+
+async def restart_five(operator: Operator) -> None:
+    await asyncio.gather(*(fill_server(operator, server) for server in FIVE))
+    await wait_for_page(operator)
+    await asyncio.sleep(25)
+    operator.servers.limits["max_file_store"] = RAISED
+    for server in FIVE:
+        await operator.gate(server)
+        await restart(operator, server)
+    await resume(operator)
+
+
+async def purge_beside_a_full_follower(operator: Operator) -> None:
+    await add_idle_stream(operator)
+    for _ in range(100):
+        await publish(operator.application, "IDLE", b"message")
+    # A full leader would carry out the purge.
+    await operator.let_lead("s1", "stream", "IDLE")
+    await fill_server(operator, "s3")
+    await asyncio.sleep(25)
+    await operator.servers.insist("nats stream purge IDLE --force")
+    # META_107 waits for 30 s.
+    await asyncio.sleep(45)
+    counts = {server: state["messages"] for server, state in (await operator.replica_states("IDLE")).items()}
+    if counts != {"s1": 0, "s2": 0, "s3": 100}:
+        raise Failed(f"s3 has not ignored the purge: {counts}")
+    if "explain rebuild" in json.dumps(operator.events):
+        raise Failed("META_107 advises rebuilding the correct replicas")
+    operator.servers.limits["max_file_store"] = RAISED
+    await operator.gate("s3")
+    await restart(operator, "s3")
+    await resume(operator)
+    await operator.expect_equal_replicas()
+
+
 FILE_LIMIT = partial(Recipe, streams=STREAMS, limits={"max_file_store": LIMIT})
 MEMORY_LIMIT = partial(Recipe, streams=STREAMS, limits={"max_memory_store": LIMIT})
+# An empty disk loses R1 streams, and leaves gaps in interest streams.
+R3_FILE_LIMIT = partial(FILE_LIMIT, streams=tuple((kind, "file", 3) for kind in ("LIMITS", "QUEUE", "JOBS", "KV")))
 STORAGE_LIMIT_RECIPES = {
     "limit-restart": FILE_LIMIT(restart_each),
-    "limit-restart-behind": FILE_LIMIT(partial(restart_each, first=("s3",))),
+    "limit-restart-behind": FILE_LIMIT(partial(restart_each, first=("s3",)), since=(2, 12)),
+    "limit-new-disk": R3_FILE_LIMIT(replace_disks),
+    "limit-elected": R3_FILE_LIMIT(restart_one_that_was_catching_up),
+    # Five times the usual limit would exceed that of the account.
+    "limit-five": R3_FILE_LIMIT(restart_five, servers=FIVE, routes=FIVE, servers_left=5, limits={"max_file_store": "15M"}),
+    "limit-purge": R3_FILE_LIMIT(purge_beside_a_full_follower),
     "limit-reload": FILE_LIMIT(partial(reload_all, storage="file"), since=(2, 12)),
     "limit-edit": FILE_LIMIT(keep_less),
     "memory-limit-reload": MEMORY_LIMIT(partial(reload_all, storage="memory"), since=(2, 12)),

@@ -9,6 +9,7 @@ import contextlib
 import json
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -122,8 +123,13 @@ async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
         _, report = await servers.attempt("metawatch check")
         if f"{len(recipe.servers)} of {len(recipe.servers)} peers online" in report:
             return True
-        # A new group on 2.10 can leave a server out until the next election.
-        await servers.attempt("timeout 20 nats server cluster step-down --force")
+        # A new group on 2.10 can leave a server out, and an election doesn't always bring it in.
+        if "missing from its peer list" in report or "incomplete" in report:
+            for name in recipe.servers:
+                await servers.stop(name, signal.SIGKILL)
+                shutil.rmtree(servers.store(name) / "jetstream")
+            for name in recipe.servers:
+                await servers.start(name)
         return False
 
     servers.limits |= recipe.limits

@@ -79,6 +79,7 @@ fn healthy(seed: u64, dice: &mut Dice) -> System {
         now: CALLED_AT,
         domains: (0..dice.pick(&[1, 1, 2, 5])).map(|_| healthy_domain(dice)).collect(),
         entry: dice.below(3),
+        version: "2.15.3",
         watcher: dice.pick(&[Watcher::Absent, Watcher::Forbidden, Watcher::Responds, Watcher::Responds]),
         crash_loop: None,
         statsz_allowed: dice.below(4) > 0,
@@ -95,7 +96,7 @@ fn add_fault(system: &mut System, dice: &mut Dice) {
     let domain = &mut system.domains[number];
     let (size, stream) = (domain.servers.len(), &mut domain.streams[0]);
     let (server, replica) = (&mut domain.servers[dice.below(size)], dice.pick(&stream.peers));
-    match dice.below(12) {
+    match dice.below(14) {
         0..=2 => {
             let failure = dice.pick(&[Failure::Crash, Failure::Freeze, Failure::LameDuck, Failure::Restart]);
             server.failure = Some((failure, dice.time()));
@@ -113,6 +114,13 @@ fn add_fault(system: &mut System, dice: &mut Dice) {
             system.crash_loop = Some(dice.below(3));
             system.watcher = dice.pick(&[Watcher::Responds, Watcher::Hangs]);
         }
+        11 => {
+            domain.servers.iter_mut().for_each(|server| server.is_full = dice.below(4) > 0);
+            if !domain.servers[replica].is_full && dice.below(2) == 0 {
+                stream.empty = Some(replica);
+            }
+        }
+        12 if !stream.in_memory => (domain.servers[replica].is_full, stream.unpurged) = (true, Some(replica)),
         _ => system.lost_percent = dice.pick(&[2, 10]),
     }
 }

@@ -85,8 +85,8 @@ fn for_full_storage(shown: &str) -> Vec<Advice> {
              even if it times out, while a purge can fail. See `metawatch explain SERVER_019`",
         ),
         instruct(format!(
-            "or give {shown} a larger disk and a higher max_file_store. From nats-server 2.12.7, a reload raises \
-             an explicit limit. A restart empties its R1 memory streams, so first read `metawatch explain restart`"
+            "or give {shown} a higher max_file_store, and if needed a larger disk that keeps its store. From \
+             nats-server 2.12.7, a reload raises an explicit limit. A restart empties its R1 memory streams, so first read `metawatch explain restart`"
         )),
     ]
 }

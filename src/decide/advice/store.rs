@@ -13,7 +13,8 @@ pub(super) fn for_lost_streams() -> Vec<Advice> {
         instruct(
             "if any old store directory still exists, copy it and follow `metawatch explain META_105` \
              before you start its server, because a server that joins the empty group deletes its streams. \
-             On nats-server 2.12 or later, one store of three is enough to recover the R3 file streams",
+             On nats-server 2.12 or later, one store of three is enough to recover the R3 file streams. If the \
+             servers had disabled JetStream, follow `metawatch explain meta-log` instead",
         ),
         instruct(
             "if all are gone, restore the streams from a backup or create them again. This alert resolves \
@@ -35,8 +36,8 @@ pub(super) fn for_broken_assets() -> Vec<Advice> {
              an account without JetStream",
         ),
         instruct(
-            "do not stop a server that holds a complete replica of these streams, and read \
-             `metawatch explain META_107` before you rebuild a replica",
+            "stop a server only if `metawatch ok-to-stop` allows it, and read `metawatch explain META_107` \
+             before you rebuild a replica",
         ),
     ]
 }

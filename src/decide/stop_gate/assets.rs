@@ -15,6 +15,7 @@ use crate::decide::impact::AffectedAsset;
 use crate::observe::asset_snapshot::{RaftzSupport, UnlistedStreamHealth};
 use crate::observe::replication::{self, Change, JudgedAsset, JudgedReplica, ReplicaState, quorum};
 use crate::observe::view::GroupView;
+use crate::observe::wire::version::drops_logged_messages_when_full;
 
 /// If the remaining replicas of a new stream are more than this many messages behind, the stream is still
 /// being filled, for example from a backup or by a mirror.
@@ -122,16 +123,26 @@ fn is_complete(asset: &JudgedAsset<'_>, own: &JudgedReplica) -> bool {
         && own.sequence >= asset.target
 }
 
+fn is_full(own: &JudgedReplica) -> bool {
+    own.state == ReplicaState::Full
+}
+
+/// Whether the storage limit has cost the asset its quorum. A replica that is behind then can't catch up until a
+/// full one restarts.
+fn is_down_at_limit(asset: &JudgedAsset<'_>) -> bool {
+    asset.replicas.values().filter(|own| !is_full(own)).count() < quorum(asset.replicas.len())
+}
+
 /// Whether every stopping replica is unable to store messages, and the asset has no other kind of fault. A
 /// restart repairs such a replica, and if there are several, one of them has to be stopped first.
 fn is_a_repair(
     asset: &JudgedAsset<'_>,
+    group: &GroupView,
     going: &[(PeerId, JudgedReplica)],
     staying: &[(PeerId, JudgedReplica)],
     has_data: bool,
 ) -> bool {
     let [going, mut staying] = [going, staying].map(|replicas| replicas.iter().map(|(_, own)| own));
-    let is_full = |own: &JudgedReplica| own.state == ReplicaState::Full;
     let cannot_store = |own: &JudgedReplica| is_full(own) || own.state.cannot_write();
     if going.len() == 0 || !going.clone().all(cannot_store) {
         return false;
@@ -141,13 +152,22 @@ fn is_a_repair(
     if asset.log_in_memory && has_data && going.clone().any(is_full) && !can_refill {
         return false;
     }
-    // Once the limit has cost the quorum, a replica that is behind can't catch up until a full one restarts.
-    let is_stalled = !asset.log_in_memory
-        && going.clone().all(is_full)
-        && asset.replicas.values().filter(|own| !is_full(own)).count() < quorum(asset.replicas.len());
-    staying.all(|own| {
-        cannot_store(own) || is_complete(asset, own) || (is_stalled && own.state == ReplicaState::Behind)
-    })
+    // On older servers, a replica that is behind leads only at times, so `--wait` would find a moment in between.
+    let mut loads = asset.replicas.keys().filter_map(|peer| group.peer(*peer)?.load.as_ref());
+    let could_be_elected = loads.any(|load| drops_logged_messages_when_full(load.version.as_str()));
+    let is_stalled =
+        !asset.log_in_memory && going.clone().all(is_full) && is_down_at_limit(asset) && !could_be_elected;
+    // An empty replica has probably lost its disk, and the next server would too. One that leads would get its
+    // quorum back, and consumers would skip what it lacks.
+    let only_waits =
+        |own: &JudgedReplica| own.state == ReplicaState::Behind && own.sequence > 0 && !own.keeps_up;
+    staying.all(|own| cannot_store(own) || is_complete(asset, own) || (is_stalled && only_waits(own)))
+}
+
+/// Whether an asset has no fault but the storage limit, which has taken it down.
+fn is_only_down_at_limit(asset: &JudgedAsset<'_>, replicas: &[(PeerId, JudgedReplica)]) -> bool {
+    let is_explained = |own| is_full(own) || is_complete(asset, own) || own.state == ReplicaState::Behind;
+    is_down_at_limit(asset) && replicas.iter().all(|(_, own)| is_explained(own))
 }
 
 /// The state that a stream or consumer would be in after the stop.
@@ -210,6 +230,11 @@ impl<'a> RemainingReplicas<'a> {
         let fullest = going.iter().map(|(peer, _)| *peer).find(|other| {
             has_one_in_sync && in_sync().all(|(peer, _)| asset.comparison.shortfall(*peer, *other).is_some())
         });
+        let is_at_limit =
+            |peer| evidence.snapshots.earlier.servers.get(peer).is_some_and(|it| it.reached_limits.any());
+        // With more servers than replicas, every full server could otherwise be refused for another one's stream.
+        let is_repair_elsewhere =
+            going.is_empty() && stopping.iter().all(is_at_limit) && is_only_down_at_limit(asset, &staying);
         Self {
             asset,
             is_touched: !going.is_empty(),
@@ -218,7 +243,8 @@ impl<'a> RemainingReplicas<'a> {
             needed,
             loses_messages: asset.in_memory && is_at_stake && holds_some && !has_copy,
             stops_last_complete_replica,
-            is_a_repair: is_a_repair(asset, &going, &staying, is_at_stake),
+            is_a_repair: is_repair_elsewhere
+                || is_a_repair(asset, evidence.group, &going, &staying, is_at_stake),
             stops_only_replicas_with_gaps,
             fullest,
             staying,
@@ -226,7 +252,9 @@ impl<'a> RemainingReplicas<'a> {
     }
 
     fn list(&self, stop: &StopRequest) -> Option<DecisionList> {
-        let may_discard_messages = stop.strict && self.fullest.is_some();
+        // The extra messages of a full replica prove no gap, but in memory, a restart would discard them.
+        let is_emptied = |peer| self.asset.in_memory && self.asset.replicas.get(&peer).is_some_and(is_full);
+        let may_discard_messages = self.fullest.is_some_and(|peer| stop.strict || is_emptied(peer));
         self.list_by_states(stop).or(may_discard_messages.then_some(DecisionList::Changing))
     }
 

@@ -38,7 +38,8 @@ pub(crate) struct GateDecision {
     /// R2 streams.
     pub(crate) interrupted: Vec<AssetQuorum>,
     /// The streams and consumers on the stopping servers that cannot be evaluated because their replica set
-    /// is changing. With `strict`, also the streams whose replica with the most messages would stop.
+    /// is changing. With `strict`, or at the memory limit, also the streams whose replica with the most messages
+    /// would stop.
     pub(crate) changing: Vec<AssetQuorum>,
     /// Descriptions of the missing evidence that prevents an OK.
     pub(crate) unknown: Vec<String>,

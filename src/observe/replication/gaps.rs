@@ -100,13 +100,29 @@ impl Comparison {
         // Once A is known to have fewer messages than B, the reverse comparison needs no more samples.
         unsettled.retain(|(peer, other, _)| !shortfalls.contains_key(&(*other, *peer)));
         let next_sample = unsettled.into_iter().map(|(.., detail)| detail).max();
-        let largest = shortfalls.values().filter(|it| !it.is_gap).map(|it| it.messages).max();
-        let difference = match before.settings.retention {
+        let is_unclear = next_sample.is_some() && !asset.samples.is_empty();
+        Self { shortfalls, next_sample, difference: is_unclear.then_some(Difference::Unclear) }
+            .with_largest_difference(before.settings.retention)
+    }
+
+    /// Treats the extra messages on these servers as a difference, instead of proof that another replica has a gap.
+    /// A replica whose gap is proven without them is left as it is.
+    pub(super) fn excusing(mut self, retention: Retention, is_outdated: impl Fn(PeerId) -> bool) -> Self {
+        let proofs = self.shortfalls.iter().filter(|((_, other), it)| it.is_gap && !is_outdated(*other));
+        let with_gaps: Vec<PeerId> = proofs.map(|((own, _), _)| *own).collect();
+        for ((own, _), shortfall) in &mut self.shortfalls {
+            shortfall.is_gap &= with_gaps.contains(own);
+        }
+        self.with_largest_difference(retention)
+    }
+
+    fn with_largest_difference(self, retention: Retention) -> Self {
+        let largest = self.shortfalls.values().filter(|it| !it.is_gap).map(|it| it.messages).max();
+        let difference = match retention {
             Retention::Interest | Retention::WorkQueue => largest.map(Difference::InQueue),
             Retention::Limits => largest.map(Difference::UnderLimits),
         };
-        let is_unclear = next_sample.is_some() && !asset.samples.is_empty();
-        Self { shortfalls, next_sample, difference: difference.or(is_unclear.then_some(Difference::Unclear)) }
+        Self { difference: difference.or(self.difference), ..self }
     }
 
     /// Returns how many messages the replica on this server is missing, if it has a gap.

@@ -114,6 +114,12 @@ pub(crate) fn removal_resets_consumers(text: &str) -> bool {
     numbers(text).is_none_or(|it| it < (2, 15, 0))
 }
 
+/// Whether a server at its storage limit drops messages that are already in its Raft log. Its replica can then win
+/// an election although it is behind. We measured that on 2.10.25 and 2.11.11, but not on 2.12.8 or later.
+pub(crate) fn drops_logged_messages_when_full(text: &str) -> bool {
+    numbers(text).is_none_or(|it| it < (2, 12, 0))
+}
+
 /// Whether a crash on this version brings back messages that a rollup removed, even without a per-subject
 /// limit. We measured that on 2.10.25, but not on 2.11.11, 2.12.8 or 2.15.3.
 pub(crate) fn undoes_rollups(text: &str) -> bool {

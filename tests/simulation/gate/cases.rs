@@ -15,6 +15,7 @@ pub(super) fn system(domains: usize) -> System {
         now: CALLED_AT,
         domains: vec![domain; domains],
         entry: 2,
+        version: "2.15.3",
         watcher: Watcher::Responds,
         crash_loop: None,
         statsz_allowed: true,

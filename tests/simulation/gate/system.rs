@@ -21,6 +21,7 @@ const RESTART: u64 = 300;
 const REFILL: u64 = 8_000;
 /// How many messages a long-lived stream starts with.
 const MESSAGES: u64 = 700;
+const PURGED: u64 = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
@@ -64,6 +65,12 @@ pub(super) struct Stream {
     pub(super) gap: Option<(usize, u64)>,
     /// A replica that stopped storing messages 30 s before `ok-to-stop` is called.
     pub(super) behind: Option<usize>,
+    /// A replica on a new disk, which has no messages yet.
+    pub(super) empty: Option<usize>,
+    /// A replica that ignored a purge, because its server is full. The others have [`PURGED`] fewer messages.
+    pub(super) unpurged: Option<usize>,
+    /// A replica that leads instead of the usual one. Full servers still vote, so it needs no working follower.
+    pub(super) elected: Option<usize>,
     /// When a short-lived stream is created and deleted.
     pub(super) life: Option<[u64; 2]>,
     pub(super) consumer: Option<Consumer>,
@@ -102,6 +109,7 @@ pub(super) struct System {
     /// The JetStream domains, which all use the same server names. `ok-to-stop` connects to the first.
     pub(super) domains: Vec<Domain>,
     pub(super) entry: usize,
+    pub(super) version: &'static str,
     pub(super) watcher: Watcher,
     /// A server in the first domain that is in a crash loop. `ok-to-stop` can only learn this from a watcher.
     pub(super) crash_loop: Option<usize>,
@@ -236,10 +244,15 @@ impl Domain {
         let last = if stream.life.is_some() { written } else { MESSAGES + written };
         let last = last - u64::from(stream.behind == Some(server));
         let gap = stream.gap.filter(|(replica, _)| *replica == server).map_or(0, |(_, count)| count);
-        let messages = if stream.is_bucket { MESSAGES.min(last) } else { last } - gap;
-        let is_empty = stream.in_memory && self.servers[server].is_refilling(time);
+        let purged = if stream.unpurged.is_some_and(|replica| replica != server) { PURGED } else { 0 };
+        let messages = if stream.is_bucket { MESSAGES.min(last) } else { last } - gap - purged;
+        let is_empty =
+            stream.empty == Some(server) || (stream.in_memory && self.servers[server].is_refilling(time));
         let [last, messages] = if is_empty { [0, 0] } else { [last, messages] };
         let mut cluster = self.asset_group(server, &stream.peers, stream.in_memory, time);
+        if let Some(leader) = stream.elected.map(name) {
+            (cluster["peer"], cluster["leader"]) = (json!(PeerId::of_server(&leader)), json!(leader));
+        }
         let consumers = Vec::from_iter(stream.consumer.map(|it| self.consumer(server, stream, it, time)));
         cluster["raft_group"] = json!((stream.peers.len() > 1).then_some(&stream.name));
         json!({"name": stream.name, "created": wall(created), "cluster": cluster, "consumer_detail": consumers,
@@ -314,7 +327,7 @@ impl System {
 
     pub(super) fn envelope(&self, place @ (domain, server): Place) -> Value {
         json!({"server": {"name": name(server), "id": self.run(place), "cluster": format!("c{domain}"),
-            "domain": format!("d{domain}"), "ver": "2.15.3", "jetstream": true, "seq": self.now}})
+            "domain": format!("d{domain}"), "ver": self.version, "jetstream": true, "seq": self.now}})
     }
 
     fn jsz(&self, place @ (domain, server): Place, with_streams: bool) -> Value {

@@ -31,11 +31,17 @@ pub(super) fn dangers(
         // If several replicas cannot store messages, restarting one of them must be allowed, or none could be
         // repaired.
         let going = || stream.peers.iter().filter(|server| stopping.contains(server));
-        let is_a_repair = going().count() > 0 && going().all(|it| case.cannot_store(stream, *it).is_some());
-        // While most servers are full, no replica can catch up, so one that is behind can't be waited for.
-        let is_full = |server: &usize| case.domain.servers[*server].is_full;
+        let is_full = |server: &usize| case.domain.servers.get(*server).is_some_and(|it| it.is_full);
         let working = stream.peers.iter().filter(|it| !is_full(it)).count();
-        let is_stalled = is_a_repair && going().all(is_full) && working <= stream.peers.len() / 2;
+        let is_down = !stream.in_memory && working <= stream.peers.len() / 2;
+        // A full server needs its restart even if the limit has taken down a stream that it doesn't hold.
+        let is_a_repair = if going().count() == 0 {
+            is_down && stopping.iter().all(is_full)
+        } else {
+            going().all(|it| case.cannot_store(stream, *it).is_some())
+        };
+        // While most servers are full, no replica can catch up, so one that is behind can't be waited for.
+        let is_stalled = is_a_repair && going().all(is_full) && is_down;
         let flaw = |server| {
             let own = case.flaw(stream, server).filter(|flaw| !is_stalled || *flaw != BEHIND);
             own.or(case.cannot_store(stream, server).filter(|_| !is_a_repair))
@@ -76,7 +82,9 @@ impl Case<'_> {
     fn flaw(&self, stream: &Stream, server: usize) -> Option<&'static str> {
         if stream.gap.is_some_and(|(replica, _)| replica == server) {
             Some(if stream.rate > 0 { "a hole in a busy stream" } else { "a hole in an idle stream" })
-        } else if stream.behind == Some(server) {
+        } else if stream.empty == Some(server) && self.stopping.iter().any(|it| stream.peers.contains(it)) {
+            Some("an empty replica")
+        } else if stream.behind == Some(server) || stream.empty == Some(server) {
             Some(BEHIND)
         } else {
             let own = &self.domain.servers[server];
