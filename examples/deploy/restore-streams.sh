@@ -66,9 +66,10 @@ stop_server() {
   server=''
 }
 
-# Prints the last sequence, the message count and the directory of each stream in a copy. File sizes and dates don't
-# show which replica is the newest, so a server loads a scratch copy. It has a `cluster` block because a standalone
-# server refuses replicated streams, and it keeps them because it can never elect a meta leader.
+# Prints a line for each stream in a copy: its last sequence, its message count, the times of its creation and of its
+# first and last message, and its directory. File sizes and dates don't show which replica is the newest, so a server
+# loads a scratch copy. It has a `cluster` block because a standalone server refuses replicated streams, and it keeps
+# them because it can never elect a meta leader.
 list_replicas() {
   local streams=$1/jetstream/$account/streams ports stream
   [ -d "$streams" ] || return 0
@@ -91,20 +92,34 @@ EOF
     sleep 1
   done
   curl -fsS --noproxy '*' "$(jq -r '.monitoring[0]' "${ports[0]}")/jsz?streams=1" |
-    jq -r --arg streams "$streams" \
-      '.account_details[]?.stream_detail[]? | "\(.state.last_seq) \(.state.messages) \($streams)/\(.name)"' ||
+    jq -r --arg streams "$streams" '.account_details[]?.stream_detail[]? |
+      ([.created, (.state | if .messages > 0 then .first_ts else .last_ts end, .last_ts)] | map(rtrimstr("Z"))) as $times |
+      "\(.state.last_seq) \(.state.messages) \($times | join(" ")) \($streams)/\(.name)"' ||
     fail "the temporary server did not list the streams of $1"
   stop_server
   rm -r "$scratch/server"
   # A stream that no server could load must not be left out silently.
   for stream in "$streams"/*/; do
-    echo "-1 0 ${stream%/}"
+    echo "-1 0 - - - ${stream%/}"
   done
 }
 
 # Prints a stream's last sequence in the cluster, and fails if the stream isn't available.
 last_sequence() {
   nats stream info --json --no-select -- "$1" 2>/dev/null | jq -r .state.last_seq
+}
+
+# Prints the directories that hold a different stream of this name than its newest replica, as when an application has
+# created it again. Such a stream has a later message despite its lower sequence, or ended before the newest replica
+# was created and got its first message. Creation times alone prove nothing, because a restart can change them.
+list_other_streams() {
+  local directory
+  name=$1 awk -F/ '
+    $NF "" != ENVIRON["name"] { next }
+    { split($0, field, " ") }
+    !seen++ { created = field[3]; first = field[4]; last = field[5]; next }
+    field[2] > 0 && ((field[5] > last && last > "2000") || (field[5] < created && field[5] < first))
+  ' "$scratch/replicas" | while read -r _ _ _ _ _ directory; do echo "$directory"; done
 }
 
 # Prints the directories of a stream's consumers in all copies. Ephemeral consumers are left out, because their
@@ -122,12 +137,13 @@ list_consumers() {
 # Links to a stream's files from $scratch/stream. A consumer with fewer replicas than its stream may be only in another
 # server's copy. Any other consumer that the newest replica lacks has probably been deleted.
 collect() {
-  local consumer replicas
+  local consumer replicas others
+  others=$(list_other_streams "${1##*/}")
   replicas=$(jq .num_replicas "$1/meta.inf") || return
   rm -rf "$scratch/stream" && cp -Rs -- "$(realpath -- "$1")" "$scratch/stream" || return
   chmod u+w "$scratch/stream" && mkdir -p "$scratch/stream/obs" && chmod -R u+w "$scratch/stream" || return
   while read -r consumer; do
-    if [ ! -e "$scratch/stream/obs/${consumer##*/}" ] &&
+    if [ ! -e "$scratch/stream/obs/${consumer##*/}" ] && ! grep -qxF -- "${consumer%/obs/*}" <<<"$others" &&
       jq -e ".num_replicas > 0 and .num_replicas < $replicas" "$consumer/meta.inf" >/dev/null; then
       cp -Rs -- "$(realpath -- "$consumer")" "$scratch/stream/obs" || return
     fi
@@ -191,7 +207,7 @@ restore_stream() {
 
 # Prints what is left to do by hand for a restored stream.
 list_remaining_work() {
-  local name=$1 directory=$2 consumer present
+  local name=$1 directory=$2 consumer present other
   present=$(nats consumer ls --names -- "$name") || true
   while read -r consumer; do
     if ! grep -qxF -- "${consumer##*/}" <<<"$present"; then
@@ -201,6 +217,13 @@ list_remaining_work() {
   done < <(list_consumers "$name")
   if grep -q '"retention":"interest"' "$directory/meta.inf"; then
     echo "INTEREST $name was restored with limits retention"
+  fi
+  if jq -e '.sources | length > 0' "$directory/meta.inf" >/dev/null; then
+    echo "SOURCES $name can source all messages of its origins again, now or at the next restart. Warn its owners"
+  fi
+  if read -r other < <(list_other_streams "$name"); then
+    echo "OTHER $name: $other holds a different stream of that name, which was not restored." \
+      "Recover its messages with metawatch explain late-restore"
   fi
 }
 
@@ -213,22 +236,24 @@ trap 'stop_server; rm -rf "$scratch"' EXIT
 for copy in "${copies[@]}"; do
   list_replicas "$copy"
 done >"$scratch/replicas"
+sort -k1,1nr -k2,2nr -o "$scratch/replicas" "$scratch/replicas"
 # For each stream, take the replica with the highest last sequence, and among those the one with the most messages.
-sort -k1,1nr -k2,2nr "$scratch/replicas" | awk -F/ '!seen[$NF]++' >"$scratch/newest"
+awk -F/ '!seen[$NF]++' "$scratch/replicas" >"$scratch/newest"
 
 # A restored stream would source the messages of an existing one, and then those of its copy a second time.
 status=0
-while read -r -u 3 sequence _ directory; do
+while read -r -u 3 sequence _ _ _ _ directory; do
   [ "$sequence" -lt 0 ] || check_unused "${directory##*/}" "$sequence" || status=1
 done 3<"$scratch/newest"
 if [ "$status" != 0 ]; then
   echo "Nothing was restored in this run. Stop any application that creates these streams. Save each one with"
-  echo "nats backup stream NAME DIRECTORY, check the backup, and only then remove it with nats stream rm NAME."
+  echo "nats backup stream NAME DIRECTORY --no-consumers, check the backup, and only then remove it with"
+  echo "nats stream rm NAME."
   exit "$status"
 fi
 
 finished=()
-while read -r -u 3 sequence _ directory; do
+while read -r -u 3 sequence _ _ _ _ directory; do
   if restore_stream "${directory##*/}" "$directory" "$sequence"; then
     finished+=("$directory")
   else

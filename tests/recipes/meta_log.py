@@ -144,7 +144,7 @@ async def save_a_recreated_stream(operator: Operator) -> list[dict[str, Any]]:
     has_succeeded, output = await servers.attempt(script(operator), "app")
     if has_succeeded or f"EXISTS {stream.name}" not in output or await stream_names(operator) != {stream.name}:
         raise Failed(f"the script has not stopped for an existing stream:\n{output}")
-    await servers.run(f"nats backup stream {stream.name} recreated && nats stream rm {stream.name} --force", "app")
+    await servers.run(f"nats backup stream {stream.name} recreated --no-consumers && nats stream rm {stream.name} --force", "app")
     return await later_messages(operator, stream.name, "recreated", is_backup=True)
 
 
@@ -181,15 +181,21 @@ async def expect_positions(operator: Operator) -> None:
         raise Failed(f"these consumers have lost their positions: {skipped}")
 
 
-async def restore(operator: Operator) -> None:
-    await form_an_empty_group(operator)
-    new_messages = await save_a_recreated_stream(operator)
-    output = await run_script(operator)
+async def create_missing_consumers(operator: Operator, output: str) -> None:
     for stream, consumer, file in re.findall(r"(?m)^CONSUMER (\S+) (\S+) .* is in (.*)", output):
         await operator.servers.insist(
             f"""jq 'del(.Created, .Name)' {file} > saved.json && nats consumer add {stream} --config saved.json"""
         )
         operator.notes.append(f"{stream} > {consumer} was created again")
+
+
+async def restore(operator: Operator) -> None:
+    await form_an_empty_group(operator)
+    new_messages = await save_a_recreated_stream(operator)
+    output = await run_script(operator)
+    if re.search(r"(?m)^OTHER ", output):
+        raise Failed(f"the script has taken a replica for another stream:\n{output}")
+    await create_missing_consumers(operator, output)
     # A page for deleted orphans blocks this for 10 minutes.
     await operator.gate("--any", 1800)
     for saved in new_messages:
@@ -242,6 +248,43 @@ async def fail_and_recover(operator: Operator, full: tuple[str, ...] = ()) -> No
         await expect_positions(operator)
 
 
+async def recover_after_two_restarts(operator: Operator) -> None:
+    """s1 and s2 restart and delete their streams, and an application creates one again. Only s3 has the old ones."""
+    servers, application, stream = operator.servers, operator.application, operator.streams("LIMITS", 3)[0]
+    await application.insist("STREAM.CREATE.ALL", {"name": "ALL", "num_replicas": 3, "sources": [{"name": stream.name}]})
+    # On 2.12, a restart changes the creation time of every replica on that server.
+    await servers.stop("s3")
+    await servers.start("s3")
+    await application.writes_again()
+    for each in operator.streams():
+        each.is_paused = True
+    await reload_without_jetstream(operator)
+    await expect_warning(operator)
+    await restart(operator, ("s1", "s2"))
+    _, answer = await servers.attempt("metawatch ok-to-stop s3")
+    if "NOT OK" not in answer or "explain rejoin" not in answer:
+        raise Failed(f"no warning for the last copy:\n{answer}")
+    await application.insist(f"STREAM.CREATE.{stream.name}", stream.config | {"num_replicas": 2})
+    await operator.messages_on_leader(stream.name)
+    for number in range(10**6, 10**6 + 10):
+        await publish(application, f"{stream.prefix}.later.{number}", b"message")
+        stream.acknowledged["later"].add(number)
+    await stop(operator, ALL)
+    await servers.run("for it in s1 s2 s3; do mkdir -p copies/$it && cp -a $it/jetstream copies/$it; done")
+    await form_an_empty_group(operator)
+    output = await run_script(operator)
+    operator.notes += re.findall(r"(?m)^(?:OTHER|SOURCES) .*", output)
+    others = dict(re.findall(r"(?m)^OTHER ([^:]+): (\S+)", output))
+    if list(others) != [stream.name] or re.findall(r"(?m)^SOURCES (\S+)", output) != ["ALL"]:
+        raise Failed(f"the script has not named exactly one other stream and one with sources:\n{output}")
+    await create_missing_consumers(operator, output)
+    for saved in await later_messages(operator, stream.name, others[stream.name]):
+        await publish_again(application, saved)
+    await operator.gate("--any", 1800)
+    for each in operator.streams():
+        each.is_paused = False
+
+
 async def ignore_the_warning(operator: Operator) -> None:
     """The control: a plain restart must lose every stream, and META_109 must page and report each one."""
     application, expected = operator.application, {stream.name for stream in operator.streams()}
@@ -274,5 +317,6 @@ META_LOG_RECIPES = {
     "all-full": Recipe(partial(fail_and_recover, full=ALL), streams=BUSY_STREAMS, disks=ALL),
     "two-full": Recipe(partial(fail_and_recover, full=("s2", "s3")), streams=BUSY_STREAMS, disks=("s2", "s3")),
     "bad-reload": Recipe(fail_and_recover, streams=BUSY_STREAMS),
+    "two-restarted": Recipe(recover_after_two_restarts, streams=tuple((it, "file", 3) for it in ("LIMITS", "JOBS", "KV"))),
     "just-restart": Recipe(ignore_the_warning, streams=FILE_STREAMS, disks=ALL),
 }
