@@ -86,7 +86,8 @@ fn for_full_storage(shown: &str) -> Vec<Advice> {
         ),
         instruct(format!(
             "or give {shown} a higher max_file_store, and if needed a larger disk that keeps its store. From \
-             nats-server 2.12.7, a reload raises an explicit limit. A restart empties its R1 memory streams, so first read `metawatch explain restart`"
+             nats-server 2.12.7, a reload raises an explicit limit. A restart empties its R1 memory streams, \
+             so first read `metawatch explain restart`"
         )),
     ]
 }
