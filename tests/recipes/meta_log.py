@@ -278,6 +278,11 @@ async def recover_after_two_restarts(operator: Operator) -> None:
     if list(others) != [stream.name] or re.findall(r"(?m)^SOURCES (\S+)", output) != ["ALL"]:
         raise Failed(f"the script has not named exactly one other stream and one with sources:\n{output}")
     await create_missing_consumers(operator, output)
+    # An R1 consumer on s1 or s2 is in no copy.
+    for each in operator.streams():
+        if "single" in each.consumer_configs and not await application.ask(f"CONSUMER.INFO.{each.name}.single"):
+            request = {"stream_name": each.name, "config": each.consumer_configs["single"]}
+            await application.insist(f"CONSUMER.DURABLE.CREATE.{each.name}.single", request)
     for saved in await later_messages(operator, stream.name, others[stream.name]):
         await publish_again(application, saved)
     await operator.gate("--any", 1800)
