@@ -12,6 +12,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
+use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::fixtures::commands::eventually;
@@ -42,10 +43,19 @@ fn start(cluster: &Cluster, program: &Path, host: &str, pagerduty: &str) -> (Sid
 
 /// Returns the actions that opened or resolved an alert, leaving out the repeats that PagerDuty ignores.
 async fn changes(pagerduty: &Mock) -> Vec<String> {
+    changes_about(pagerduty, "").await
+}
+
+/// Like [`changes`], for the alerts whose summary contains this text.
+async fn changes_about(pagerduty: &Mock, summary: &str) -> Vec<String> {
     let (mut open, mut changes) = (BTreeSet::new(), Vec::new());
     for (_, event) in pagerduty.sent(0).await {
         let (key, action) = (event["dedup_key"].to_string(), event["event_action"].as_str().unwrap());
-        let is_change = if action == "trigger" { open.insert(key) } else { open.remove(&key) };
+        let is_change = if action == "trigger" {
+            event["payload"]["summary"].as_str().unwrap().contains(summary) && open.insert(key)
+        } else {
+            open.remove(&key)
+        };
         changes.extend(is_change.then(|| action.to_owned()));
     }
     changes
@@ -83,4 +93,43 @@ async fn upgrade_during_outage_pages_once() {
     assert!(!logs.contains("aside"), "a state file was not read: {logs}");
     // The mock doesn't record notifications about missing heartbeats, so check the logs instead.
     assert!(!logs.contains("heartbeats have resumed"), "{logs}");
+}
+
+/// Up to 1.0.2, META_105 was a warning, so the upgrade raises the severity of an open incident.
+#[tokio::test]
+#[ignore = "needs the program of the previous release, named by METAWATCH_OLD"]
+async fn upgrade_with_lost_streams_pages_once() {
+    async fn add_streams(cluster: &Cluster) {
+        let (app, streams) = (Application(cluster.client_soon("app").await), assets(&[(3, 2)]));
+        app.create(&streams, "file").await.unwrap();
+        app.fill(&streams, 100).await.unwrap();
+    }
+    let old = std::env::var_os("METAWATCH_OLD").expect("METAWATCH_OLD");
+    let (mut cluster, pagerduty) = (three().await, Mock::default());
+    let address = format!("http://{}", pagerduty.listen().await);
+    let changes = async || changes_about(&pagerduty, "without their streams").await;
+    add_streams(&cluster).await;
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let hosts = ["s1", "s2", "s3"].map(|host| (host, start(&cluster, Path::new(&old), host, &address)));
+    watch.expect_heartbeat("all watch", |beat| beat.watchers == 3 && beat.status == Status::Ok).await;
+    cluster.names().iter().for_each(|name| cluster.kill(name).unwrap());
+    for name in cluster.names() {
+        cluster.wipe(&name).unwrap();
+        cluster.boot(&name).unwrap();
+    }
+    watch.expect_heartbeat("META_105", |beat| beat.active.iter().any(|it| it.check == "META_105")).await;
+
+    let mut replaced = Vec::new();
+    for (host, (mut watcher, forwarder)) in hosts {
+        watcher.signal("TERM").unwrap();
+        assert_eq!(watcher.wait().unwrap(), Some(0), "{}", watcher.log());
+        forwarder.stop().await;
+        replaced.push(start(&cluster, Path::new(BINARY), host, &address));
+        sleep(SETTLE).await;
+    }
+    assert_eq!(changes().await, ["trigger"]);
+    add_streams(&cluster).await;
+    eventually(async || (changes().await.len() > 1, json!("no resolution"))).await;
+    sleep(SETTLE).await;
+    assert_eq!(changes().await, ["trigger", "resolve"]);
 }
