@@ -185,8 +185,11 @@ async def restart_one_that_was_catching_up(operator: Operator) -> None:
             received += len(await reader.fetch(count, 20))
     if received < count:
         raise Failed(f"a consumer missed {count - received} of {count} messages")
-    # On 2.10, s3 notices that it is behind only when the stream gets another message.
-    await publish(application, "IDLE", b"message")
+    if len({state["last_seq"] for state in (await operator.replica_states("IDLE")).values()}) > 1:
+        operator.notes.append("s3 stayed behind, so the leader's replica was copied as for META_106")
+        for replicas in (1, 3):
+            await operator.edit_one("IDLE", f"--replicas {replicas}")
+            await asyncio.sleep(10)
     await operator.gate("s1")
     await restart(operator, "s1")
     await resume(operator)
