@@ -171,6 +171,7 @@ fn random_faults_never_get_false_ok() {
         let domains = if stop.group.is_some() { 1 } else { system.domains.len() };
         let stops = (0..domains).flat_map(|domain| allowed.iter().map(move |servers| (domain, servers)));
         let dangers: BTreeSet<&str> = stops
+            .filter(|(domain, servers)| servers.iter().all(|it| *it < system.domains[*domain].servers.len()))
             .flat_map(|(domain, servers)| truth::dangers(&system, domain, servers, stated_limits))
             .collect();
         *codes.entry(code).or_default() += 1;

@@ -6,7 +6,7 @@ use super::system::{CALLED_AT, Domain, Stream, System, Watcher};
 
 /// `ok-to-stop` may miss a failure that began less than this many milliseconds before it finished.
 pub(super) const GRACE: u64 = 2_000;
-const BEHIND: &str = "a replica that is behind";
+const TOO_MANY: &str = "too many stops";
 
 /// What `ok-to-stop` says that it did not check. Faults in those areas don't make an OK wrong.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ pub(super) fn dangers(
         // If several replicas cannot store messages, restarting one of them must be allowed, or none could be
         // repaired.
         let going = || stream.peers.iter().filter(|server| stopping.contains(server));
-        let is_full = |server: &usize| case.domain.servers.get(*server).is_some_and(|it| it.is_full);
+        let is_full = |server: &usize| case.domain.servers[*server].is_full;
         let working = stream.peers.iter().filter(|it| !is_full(it)).count();
         let is_down = !stream.in_memory && working <= stream.peers.len() / 2;
         // A full server needs its restart even if the limit has taken down a stream that it doesn't hold.
@@ -42,16 +42,26 @@ pub(super) fn dangers(
         };
         // While most servers are full, no replica can catch up, so one that is behind can't be waited for.
         let is_stalled = is_a_repair && going().all(is_full) && is_down;
+        // Nor can it be elected, so a gap in it does no harm yet. An empty one endangers only its own stream.
+        let waits = |server| {
+            if stream.empty == Some(server) { going().count() == 0 } else { stream.behind == Some(server) }
+        };
         let flaw = |server| {
-            let own = case.flaw(stream, server).filter(|flaw| !is_stalled || *flaw != BEHIND);
+            let own = case.flaw(stream, server).filter(|_| !(is_stalled && waits(server)));
             own.or(case.cannot_store(stream, server).filter(|_| !is_a_repair))
         };
         if stream.peers.len() >= 3 {
-            dangers.extend(case.quorum_faults(&stream.peers, flaw));
+            // Stopping several full servers can't cost a quorum that they have cost already.
+            let faults = case.quorum_faults(&stream.peers, flaw).into_iter();
+            dangers.extend(faults.filter(|fault| !is_stalled || *fault != TOO_MANY));
         }
         dangers.extend(case.loses_last_copy(stream).then_some("the last whole copy"));
     }
-    let objects = domain == 0 && system.crash_loop.is_some_and(|server| !stopping.contains(&server));
+    // A server that has already dropped out of the group can be stopped whatever the alerts say.
+    let has_dropped_out = stopping.iter().all(|server| case.absence(*server).is_some());
+    let objects = domain == 0
+        && !has_dropped_out
+        && system.crash_loop.is_some_and(|server| !stopping.contains(&server));
     match system.watcher {
         Watcher::Hangs => dangers.extend(["a hung watcher"]),
         Watcher::Responds if objects => dangers.extend(["a crash loop"]),
@@ -82,10 +92,10 @@ impl Case<'_> {
     fn flaw(&self, stream: &Stream, server: usize) -> Option<&'static str> {
         if stream.gap.is_some_and(|(replica, _)| replica == server) {
             Some(if stream.rate > 0 { "a hole in a busy stream" } else { "a hole in an idle stream" })
-        } else if stream.empty == Some(server) && self.stopping.iter().any(|it| stream.peers.contains(it)) {
+        } else if stream.empty == Some(server) {
             Some("an empty replica")
-        } else if stream.behind == Some(server) || stream.empty == Some(server) {
-            Some(BEHIND)
+        } else if stream.behind == Some(server) {
+            Some("a replica that is behind")
         } else {
             let own = &self.domain.servers[server];
             let is_empty = own.is_refilling(self.time) && own.is_refilling(self.time + GRACE);
@@ -120,7 +130,7 @@ impl Case<'_> {
         }
         let faults: Vec<_> =
             staying().filter_map(fault).chain(is_partitioned.then_some("a cut route")).collect();
-        if faults.is_empty() { vec!["too many stops"] } else { faults }
+        if faults.is_empty() { vec![TOO_MANY] } else { faults }
     }
 
     fn loses_last_copy(&self, stream: &Stream) -> bool {
