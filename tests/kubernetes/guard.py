@@ -129,7 +129,10 @@ async def warn_after_ten_minutes(site):
     site.note(event["summary"])
     assert time.monotonic() - began >= 600 and event["severity"] == "warning" and "nats-0" in event["summary"], event
     site.mend()
-    assert json.loads((await alerts.next_msg(timeout=120)).data)["reason"] == "recovered"
+    # A watcher that reconnects can publish an event twice.
+    while (later := json.loads((await alerts.next_msg(timeout=120)).data))["id"] == event["id"]:
+        pass
+    assert later["reason"] == "recovered", later
     await client.close()
 
 
