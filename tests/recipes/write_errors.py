@@ -83,6 +83,10 @@ async def repair(operator: Operator, server: str, restored: tuple[str, ...] = ("
     await servers.start(server)
 
 
+async def refusal(operator: Operator) -> list[str]:
+    return (await operator.servers.attempt("metawatch ok-to-stop --any"))[1].splitlines()
+
+
 async def rebuild(operator: Operator, server: str, stream: str, complete: str) -> None:
     async with operator.protecting_interest_streams(), operator.protecting_consumers():
         await operator.let_lead(complete, "stream", stream)
@@ -91,6 +95,14 @@ async def rebuild(operator: Operator, server: str, stream: str, complete: str) -
         await operator.servers.run(f"mv {server}/jetstream/APP/streams/{stream} {server}-{stream}")
         await operator.servers.start(server)
         await wait_for_catch_up(operator)
+        # On 2.12.8, the gap can return, and the manual then copies the leader's replica.
+        if any(f"/{stream}:" in line and " is missing " in line for line in await refusal(operator)):
+            await operator.let_lead(complete, "stream", stream)
+            await operator.edit_one(stream, "--replicas 1")
+            await asyncio.sleep(10)
+            await operator.edit_one(stream, "--replicas 3")
+            await operator.raise_consumers(stream)
+            operator.notes.append(f"the gap in {stream} returned")
     operator.notes.append(f"{stream} was rebuilt on {server}")
 
 
