@@ -36,8 +36,8 @@ pub(super) fn for_broken_assets() -> Vec<Advice> {
              an account without JetStream",
         ),
         instruct(
-            "stop a server only if `metawatch ok-to-stop` allows it, and not if it holds the only complete \
-             replica. Read `metawatch explain META_107` before you rebuild a replica",
+            "stop a server only if `metawatch ok-to-stop SERVER` allows it, and not if it holds the only \
+             complete replica. Read `metawatch explain META_107` before you rebuild a replica",
         ),
     ]
 }
