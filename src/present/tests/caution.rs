@@ -74,7 +74,7 @@ fn caution_does_not_cost_a_long_host_name() {
     assert_eq!(
         summaries("production-europe-west-jetstream-nats-0", "production", &fault),
         [
-            "production: production-europe-west-jetstream-nats-03 has no JetStream. Don't restart or reload yet."
+            "production: production-europe-west-jetstream-nats-03 has JetStream disabled. Don't restart or reload yet."
         ]
     );
 }

@@ -111,7 +111,7 @@ pub(super) fn of_peer(
     // The caution for disabled JetStream leaves little room beside a long host name.
     let is_disabled =
         alert.is_open() && result.is_some_and(|it| it.cause() == Some(CauseKind::JetstreamDisabled));
-    let brief_headlines = Vec::from_iter(is_disabled.then(|| format!("{name} has no JetStream")));
+    let brief_headlines = Vec::from_iter(is_disabled.then(|| format!("{name} has JetStream disabled")));
     let headline = match alert.state {
         State::Firing => {
             let usual = result.filter(|result| result.problem.words.is_none());
