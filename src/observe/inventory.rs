@@ -127,7 +127,8 @@ impl Inventory {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReplicaHost {
     pub(crate) listed_ns: i64,
-    /// The server ID with which the peer last listed its assets; `None` if the peer has been offline since.
+    /// The server ID with which the peer last listed its assets; `None` if the peer has been offline or
+    /// without JetStream since.
     pub(crate) run: Option<Name>,
     /// The peer's stream and consumer counts when it last listed its assets.
     pub(crate) totals: (u64, u64),

@@ -138,7 +138,9 @@ impl InventoryKeeper {
                 let Some(host) = inventory.hosts.get_mut(&peer.id) else { continue };
                 match (finding.verdict, peer.answer) {
                     (Verdict::Fault, Answer::Member) => drop(self.cut_off.insert((key.clone(), peer.id))),
-                    (Verdict::Fault, _) => host.run = None,
+                    // A server that disables JetStream can lose its meta log at once. A reload may bring it
+                    // back with the same ID before it counts as offline (measured on 2.15.4).
+                    (Verdict::Fault, _) | (_, Answer::Disabled) => host.run = None,
                     // The streams that the peer listed while it was cut off from the leader are outdated, so
                     // list them again.
                     (Verdict::Clear, _) if self.cut_off.remove(&(key.clone(), peer.id)) => {

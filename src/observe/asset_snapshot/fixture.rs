@@ -22,6 +22,8 @@ pub(crate) struct FakeCluster {
     pub(crate) dead: BTreeSet<u8>,
     /// Servers that are running, but do not respond to requests.
     pub(crate) mute: BTreeSet<u8>,
+    /// Servers that are running with JetStream disabled.
+    pub(crate) disabled: BTreeSet<u8>,
     /// Servers that are over their memory limit.
     pub(crate) full: BTreeSet<u8>,
     /// A server that responds to us, but that the meta leader has not heard from for a minute.
@@ -65,6 +67,7 @@ impl FakeCluster {
             in_west: BTreeSet::new(),
             dead,
             mute,
+            disabled: BTreeSet::new(),
             full: BTreeSet::new(),
             unheard: None,
             followers_list_peers: true,
@@ -175,9 +178,14 @@ impl FakeCluster {
             own().filter(|(name, _)| !name.contains('/')).map(stream).filter(Value::is_object).collect();
         let all: Vec<u8> = (1..=self.size).collect();
         let cluster = if self.in_west.contains(&server) { "west" } else { "c" };
+        let has_jetstream = !self.disabled.contains(&server);
+        let info = json!({"name": format!("s{server}"), "id": self.id(server), "cluster": cluster,
+            "ver": self.version, "jetstream": has_jetstream, "seq": self.now.steady_ns()});
+        if !has_jetstream {
+            return json!({"server": info, "data": {"disabled": true, "now": self.ago(0)}});
+        }
         json!({
-            "server": {"name": format!("s{server}"), "id": self.id(server), "cluster": cluster, "ver": self.version,
-                "jetstream": true, "seq": self.now.steady_ns()},
+            "server": info,
             "data": {"streams": streams.len(), "consumers": own().count() - streams.len(), "total": 1,
                 "memory": if self.full.contains(&server) { 1_001 } else { 1 }, "config": {"max_memory": 1_000},
                 "now": self.ago(0), "meta_cluster": self.cluster(server, &all, true),

@@ -82,6 +82,22 @@ fn orphans_page_beside_more_losses_than_can_be_named() {
     assert_eq!(severities(&watcher.run(5)), ["firing critical"]);
 }
 
+/// The servers keep their IDs, and are back before any of them counts as offline.
+#[test]
+fn orphans_of_a_quickly_undone_reload_page() {
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[("A", &[1, 2, 3]), ("ON1", &[1])]));
+    watcher.run(3);
+    watcher.cluster.disabled = [1, 2, 3].into();
+    let events = watcher.run(1);
+    assert!(events.iter().all(|event| event["state"] == "suspected"), "{events:#?}");
+    watcher.cluster.disabled.clear();
+    (1..=3).for_each(|server| stop_raft_node(&mut watcher.cluster, server, "A"));
+    watcher.run(30);
+    watcher.cluster.assets.clear();
+    assert_eq!(severities(&watcher.run(10)), ["firing critical"]);
+    assert_eq!(lost(&watcher), ["A", "ON1"]);
+}
+
 /// The streams of the only peer never get Raft nodes, whatever their replica count.
 #[test]
 fn deletion_after_a_restart_of_the_only_peer_is_silent() {
