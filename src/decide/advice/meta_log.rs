@@ -77,7 +77,7 @@ pub(crate) fn note_for_former_peer(view: &ClusterView, server: &str) -> Option<S
     (is_disabled && !view.groups.iter().any(may_be_peer)).then(|| {
         format!(
             "{name} is running without JetStream, and is not a peer. If it has ever held streams, starting it \
-             again deletes them, so copy its store first. See `metawatch explain rejoin`"
+             again deletes them, and so can a reload. Copy its store first, and see `metawatch explain rejoin`"
         )
     })
 }

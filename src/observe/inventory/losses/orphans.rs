@@ -53,12 +53,13 @@ impl OrphanSearch {
     }
 
     pub(crate) fn add_listed(&mut self, stream: &JudgedAsset<'_>, may_lack_log: impl Fn(PeerId) -> bool) {
-        // The quorum is of the replicas that exist, because fewer peers may be left than the stream should have.
         let nodes = stream.members(|state| state.votes() || state == ReplicaState::Full).count();
+        // Count the replicas that exist, because fewer peers may be left than the stream should have.
+        let has_quorum = nodes >= quorum(stream.replicas.len());
         let without_node = || stream.members(|state| state == ReplicaState::NoRaftNode);
         if stream.created_ns > self.restart_ns {
             self.created_later.insert(stream.key.clone());
-        } else if stream.configured > 1 && nodes >= quorum(stream.replicas.len()) {
+        } else if stream.configured > 1 && has_quorum {
             self.running.insert(stream.key.clone());
         } else if stream.configured > 1 && without_node().next().is_some() {
             self.orphaned.insert(stream.key.clone());
