@@ -167,6 +167,11 @@ class Site:
                 self.acks[stream][key] = time.monotonic()
             await asyncio.sleep(0.2)
 
+    async def read(self, stream):
+        """Returns a subscription to a whole stream, unless the meta group has no leader to create its consumer."""
+        with contextlib.suppress(nats.js.errors.ServiceUnavailableError):
+            return await self.client.jetstream().subscribe(stream, stream=stream, ordered_consumer=True)
+
     async def judge(self, since):
         """Returns the longest time since then without an ack, and how many acknowledged messages cannot be read."""
         now = time.monotonic()
@@ -177,7 +182,7 @@ class Site:
         for stream, acks in self.acks.items():
             times = [since, *(at for at in acks.values() if at > since)]
             gap = max(gap, *(later - earlier for earlier, later in itertools.pairwise(times)))
-            reading = await self.client.jetstream().subscribe(stream, stream=stream, ordered_consumer=True)
+            reading = await until("a consumer", functools.partial(self.read, stream))
             missing, pending = set(acks), 1
             while pending:
                 message = await reading.next_msg(timeout=30)
