@@ -148,6 +148,27 @@ async def replace_disks(operator: Operator) -> None:
     await lower_max_bytes(operator)
 
 
+async def repair_trailing_replicas(operator: Operator) -> None:
+    """Follows META_106. On 2.10, replicas can keep trailing their leaders, by too little to show under traffic."""
+
+    async def last_sequences(name: str) -> set[int]:
+        return {state["last_seq"] for state in (await operator.replica_states(name)).values()}
+
+    await operator.gate("s3")
+    await restart(operator, "s3")
+    for stream in operator.streams():
+        stream.is_paused = True
+    await asyncio.sleep(5)
+    trailing = [stream for stream in operator.streams() if len(await last_sequences(stream.name)) > 1]
+    for stream in operator.streams():
+        stream.is_paused = False
+    for stream in trailing:
+        leader = (await operator.application.insist(f"STREAM.INFO.{stream.name}"))["cluster"]["leader"]
+        operator.notes.append(f"s3 stayed behind in {stream.name}, so the replica of {leader} was copied")
+        await operator.copy_from(leader, stream)
+    await operator.restore_consumers()
+
+
 async def restart_one_that_was_catching_up(operator: Operator) -> None:
     """s3 fills up halfway through a catch-up. Before 2.12, it is then elected although it lacks messages."""
     servers, application, count = operator.servers, operator.application, 120
@@ -168,7 +189,7 @@ async def restart_one_that_was_catching_up(operator: Operator) -> None:
     sequences = {server: state["last_seq"] for server, state in (await operator.replica_states("IDLE")).items()}
     leader = (await application.ask("STREAM.INFO.IDLE")).get("cluster", {}).get("leader")
     operator.notes.append(f"the replicas stopped at {sorted(sequences.items())}, and the leader is {leader}")
-    if await may_stop(operator, "s2"):
+    if is_allowed := await may_stop(operator, "s2"):
         await restart(operator, "s2")
     else:
         await servers.stop("s3")
@@ -185,6 +206,8 @@ async def restart_one_that_was_catching_up(operator: Operator) -> None:
             received += len(await reader.fetch(count, 20))
     if received < count:
         raise Failed(f"a consumer missed {count - received} of {count} messages")
+    if not is_allowed:
+        await repair_trailing_replicas(operator)
     if len({state["last_seq"] for state in (await operator.replica_states("IDLE")).values()}) > 1:
         operator.notes.append("s3 stayed behind, so the leader's replica was copied as for META_106")
         for replicas in (1, 3):
