@@ -108,6 +108,11 @@ impl Pipeline {
         let (view, remarks) = view::merge_with_remarks(gathered, &mut self.history, rules);
         self.keeper.forget(self.history.newly_replaced());
         self.alert_table.mark_replaced(self.history.newly_replaced());
+        for group in view.groups.iter().filter(|_| !self.standby) {
+            if let Some(loss) = self.keeper.take_total_loss(&group.key) {
+                self.history.stores.add_hidden_loss(&group.key, loss.restart_ns, loss.stored, now);
+            }
+        }
         let (mut findings, mut check_results) = self.judge(&view);
         let explanations = WatcherExplanations::adopt(
             &self.watcher_alerts,

@@ -18,7 +18,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use backlog::CatchUpBacklog;
-pub(crate) use losses::{ConsumersAhead, LostStream, MessageLoss};
+pub(crate) use losses::{ConsumersAhead, LostStream, MessageLoss, TotalLoss};
 use losses::{ProcessContinuity, StreamSequences};
 pub(crate) use refresh::{InventoryRefresh, RefreshResult};
 pub(crate) use task_health::{RecurringTask, TaskHealth};
@@ -73,6 +73,9 @@ pub(crate) struct Inventory {
     pub(crate) continuity: ProcessContinuity,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     orphans: Option<Arc<losses::Orphans>>,
+    /// A total loss that META_105 has yet to report. It is saved, because another watcher may take over first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) total_loss: Option<TotalLoss>,
     /// The age of the newest stream that has never had a message. Message loss cannot be detected in such a
     /// stream until an inventory refresh has seen a message in it.
     #[serde(skip)]
@@ -100,6 +103,12 @@ impl Inventory {
     fn has_stream(&self, key: &AssetKey) -> bool {
         let mut names = self.placements.iter().filter_map(|placement| placement.streams.get(&key.account));
         names.any(|names| names.contains(&key.stream))
+    }
+
+    /// Whether a refresh after the one that found this loss has still seen no sign of the old meta log. Healthy
+    /// servers can apply a deletion just before they start their Raft nodes.
+    pub(crate) fn confirms_orphans(&self, loss: &MessageLoss) -> bool {
+        loss.has_orphans() && loss.found_ns != self.taken_ns
     }
 
     /// Returns how long these assets had been unhealthy as of the last refresh; `None` if they are healthy.

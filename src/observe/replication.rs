@@ -126,6 +126,10 @@ pub(crate) struct JudgedAsset<'a> {
     /// The highest last sequence among the replicas. A replica below `target` counts as behind.
     pub(crate) sequence: u64,
     pub(crate) target: u64,
+    /// The highest first sequence among the replicas.
+    pub(crate) first_sequence: u64,
+    /// When the oldest message of any replica was stored, by the clocks of the servers.
+    pub(crate) oldest_ns: Option<i64>,
     pub(crate) comparison: Comparison,
     pub(crate) is_mirror: bool,
     /// Whether another stream mirrors or sources this stream.
@@ -262,6 +266,7 @@ impl<'a> Evidence<'a> {
         let needs = members.iter().filter_map(|peer| Some(earlier.servers.get(peer)?.raftz)).max();
         let can_elect = replicas.values().filter(|replica| replica.state.votes()).count() >= quorum(voters);
         let holds_messages = before.replicas.iter().chain(&asset.replicas).any(|own| own.messages > 0);
+        let oldest_age_ns = asset.replicas.iter().map(|own| own.oldest_age_ns).max().filter(|age| *age > 0);
         let error_of = |peer: &PeerId| match self.fault(*peer)? {
             ReplicaFault::WriteError(error) => Some((*peer, error)),
             ReplicaFault::Stopped => None,
@@ -281,6 +286,8 @@ impl<'a> Evidence<'a> {
             change: self.change(members.len(), leader),
             sequence,
             target,
+            first_sequence: asset.replicas.iter().map(|own| own.first).max().unwrap_or(0),
+            oldest_ns: oldest_age_ns.map(|age| asset.listed_ns.saturating_sub(age)),
             comparison,
             is_mirror: settings.is_mirror,
             is_origin: earlier.is_origin(key),

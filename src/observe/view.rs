@@ -54,7 +54,7 @@ pub(crate) use mesh::RouteMesh;
 pub(crate) use meta_health::{HealthReport, HealthRequest, MetaHealth};
 pub(crate) use remarks::{RemarkKind, RemarkScope, Remarks};
 pub(crate) use restarts::{CrashLoop, LOOP_WINDOW, Restarts};
-pub(crate) use stores::{LostStores, StoreUsage, Stores};
+pub(crate) use stores::{LossEvidence, LostStores, StoreUsage, Stores};
 pub use streak::Streak;
 pub(crate) use total_outages::{OutageStage, TotalOutage};
 pub(crate) use trackers::ROUTE_TIMEOUT_MIN;

@@ -1,7 +1,7 @@
 //! META_109: the last sequence of a stream has fallen, a stream did not come back with its servers, or a
 //! consumer is ahead of its stream. Nothing undoes a loss, so the alert resolves by itself, unless a consumer
-//! is still ahead. It is critical only if the servers have deleted orphans, because another server may then hold
-//! the last copy. This check is specific to metawatch.
+//! is still ahead. It is critical only once a second refresh shows that the servers have deleted orphans, because
+//! another server may then hold the last copy. This check is specific to metawatch.
 
 use std::collections::BTreeSet;
 
@@ -51,13 +51,16 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let cause = if has_orphans { ProbableCause::OrphansDeleted } else { ProbableCause::MessagesLost };
     let mut result = fault(result, cause, words.join(", and "), because.concat());
     if has_orphans {
-        result.severity = Severity::Critical;
         result.brief_words.push("the servers have deleted streams".to_owned());
+    }
+    if losses.iter().any(|loss| inventory.confirms_orphans(loss)) {
+        result.severity = Severity::Critical;
     }
     // A consumer that is ahead can keep the alert open long after the orphans have expired.
     result.rules_out_critical = !has_orphans;
     let since = losses.first().map(|oldest| Stamp::at_wall(oldest.found_ns, context.now));
-    let occurrence = losses.last().map(|newest| newest.found_ns.unsigned_abs());
+    // Withdrawing the caution against restarts needs an event too.
+    let occurrence = losses.last().map(|newest| newest.found_ns.unsigned_abs() + u64::from(has_orphans));
     results.push(CheckResult { occurrence, ..result.since(since) });
 }
 

@@ -13,7 +13,8 @@ use crate::decide::alert::AlertTable;
 use crate::decide::check::{self, Finding, Verdict};
 use crate::observe::asset_snapshot::TargetServer;
 use crate::observe::inventory::{
-    Inventories, Inventory, InventoryRefresh, RecurringTask, RefreshResult, TaskHealth, is_too_large,
+    Inventories, Inventory, InventoryRefresh, RecurringTask, RefreshResult, TaskHealth, TotalLoss,
+    is_too_large,
 };
 use crate::observe::view::{Answer, ClusterView, GroupView};
 
@@ -119,6 +120,13 @@ impl InventoryKeeper {
         }
     }
 
+    /// Returns the total loss that a refresh has found in this group, once.
+    pub(crate) fn take_total_loss(&mut self, group: &Name) -> Option<TotalLoss> {
+        let loss = self.inventories.get_mut(group)?.total_loss.take()?;
+        self.changed = true;
+        Some(loss)
+    }
+
     /// Discards the inventories of groups that belong to another system.
     pub(crate) fn forget(&mut self, groups: &[Name]) {
         for key in groups {
@@ -180,6 +188,10 @@ impl InventoryKeeper {
         self.health_rounds.inventory_started(&runs);
         self.schedules.get_mut(&group.key)?.runs = runs;
         self.refreshing = true;
+        // An inventory that was adopted since the last poll doesn't know yet that its servers have restarted.
+        if let Some(inventory) = self.inventories.get_mut(&group.key) {
+            self.changed |= inventory.continuity.follow(group, view.epoch.closed.wall_ns());
+        }
         Some(InventoryRefresh::new(group, self.inventories.get(&group.key)))
     }
 
@@ -205,7 +217,7 @@ impl InventoryKeeper {
     /// server.
     pub(crate) fn refreshed(
         &mut self,
-        RefreshResult { group, inventory, failures }: RefreshResult,
+        RefreshResult { group, mut inventory, failures }: RefreshResult,
         now: Stamp,
     ) -> u32 {
         self.refreshing = false;
@@ -215,6 +227,8 @@ impl InventoryKeeper {
         (schedule.ended, schedule.failures) =
             (now, if failures.is_empty() { 0 } else { schedule.failures.saturating_add(1) });
         self.task_health.record(RecurringTask::TakeInventory, &group, failures.into_iter().next(), now);
+        // Two refreshes can end without a poll between them.
+        inventory.total_loss = inventory.total_loss.or_else(|| self.inventories.get(&group)?.total_loss);
         self.inventories.insert(group, inventory);
         self.changed = true;
         schedule.failures

@@ -26,6 +26,8 @@ pub(crate) struct FakeCluster {
     pub(crate) disabled: BTreeSet<u8>,
     /// Servers that are over their memory limit.
     pub(crate) full: BTreeSet<u8>,
+    /// How many bytes each server has on disk.
+    pub(crate) stored_bytes: u64,
     /// A server that responds to us, but that the meta leader has not heard from for a minute.
     pub(crate) unheard: Option<u8>,
     /// The name of the server that the watcher is connected to; empty if unknown.
@@ -69,6 +71,7 @@ impl FakeCluster {
             mute,
             disabled: BTreeSet::new(),
             full: BTreeSet::new(),
+            stored_bytes: 0,
             unheard: None,
             followers_list_peers: true,
             connected_to: "",
@@ -188,7 +191,7 @@ impl FakeCluster {
             "server": info,
             "data": {"streams": streams.len(), "consumers": own().count() - streams.len(), "total": 1,
                 "memory": if self.full.contains(&server) { 1_001 } else { 1 }, "config": {"max_memory": 1_000},
-                "now": self.ago(0), "meta_cluster": self.cluster(server, &all, true),
+                "storage": self.stored_bytes, "now": self.ago(0), "meta_cluster": self.cluster(server, &all, true),
                 "account_details": [{"id": "AKEY", "name": "APP", "stream_detail": streams}]},
         })
     }

@@ -7,6 +7,7 @@
 mod consumers;
 mod continuity;
 mod orphans;
+mod total;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use consumers::ConsumersAhead;
 pub(crate) use continuity::ProcessContinuity;
 pub(crate) use orphans::{OrphanSearch, Orphans};
+pub(crate) use total::{SurvivorSearch, TotalLoss};
 
 use crate::base::name::Name;
 use crate::observe::asset_snapshot::{AccountNames, AssetKey};
@@ -58,7 +60,8 @@ pub(crate) struct LostStream {
     /// Whether the stream disappeared while all servers were down.
     #[serde(default)]
     pub(crate) in_full_restart: bool,
-    /// Whether the stream disappeared after its servers had started without their meta log.
+    /// Whether the stream disappeared after its servers had started, and no stream has shown since that they
+    /// still have their meta log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_orphan: bool,
 }
@@ -148,8 +151,13 @@ impl StreamSequences {
 
     /// Whether the stream was created after an earlier stream with the same name was last seen with messages.
     pub(super) fn was_recreated(&self, stream: &JudgedAsset<'_>) -> bool {
-        self.get(stream.key)
-            .is_some_and(|ObservedSequence(_, seen_ms, _)| stream.created_ns / 1_000_000 > seen_ms)
+        self.before_recreation(stream).is_some()
+    }
+
+    /// Returns the last sequence that was seen under the stream's name before its creation time.
+    pub(super) fn before_recreation(&self, stream: &JudgedAsset<'_>) -> Option<u64> {
+        let ObservedSequence(sequence, seen_ms, _) = self.get(stream.key)?;
+        (stream.created_ns / 1_000_000 > seen_ms).then_some(sequence)
     }
 
     /// Whether the stream has an unconfirmed loss: its last sequence is lower than the one recorded here.

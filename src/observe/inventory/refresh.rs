@@ -4,14 +4,18 @@
 //! rechecks those that looked unhealthy. An asset is *unlisted* if it is in the last inventory but in no
 //! reply.
 
+mod data_loss;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::losses::{OrphanSearch, Orphans};
+use data_loss::GoneStream;
+
+use super::losses::{OrphanSearch, Orphans, SurvivorSearch};
 use super::{
     BROKEN_AFTER, CatchUpBacklog, ConsumersAhead, Inventory, LOSS_SHOWN, LostStream, MessageLoss, Placement,
-    ProcessContinuity, ReplicaHost, StreamSequences,
+    ReplicaHost, StreamSequences,
 };
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, between};
@@ -19,7 +23,7 @@ use crate::observe::asset_snapshot::{
     AccountNames, AssetKey, AssetSnapshot, RaftzSupport, ReportingServer, TargetServer, UnlistedStreamHealth,
 };
 use crate::observe::replication::{self, AssetCondition, Availability, Change, JudgedAsset, ReplicaState};
-use crate::observe::view::GroupView;
+use crate::observe::view::{GroupView, StoreUsage};
 
 /// A job that refreshes the inventory of one group. It owns its input, so that another thread can do the
 /// work.
@@ -31,6 +35,7 @@ pub(crate) struct InventoryRefresh {
     empty: Vec<(TargetServer, ReportingServer)>,
     /// All peers of the group; `None` without a complete list from a leader.
     members: Option<BTreeSet<PeerId>>,
+    stored: StoreUsage,
     before: Inventory,
 }
 
@@ -70,6 +75,7 @@ impl InventoryRefresh {
             targets,
             empty: empty.into_iter().map(reporter).collect(),
             members: listed.then(|| members.collect()),
+            stored: StoreUsage::of_group(group),
             before: before.cloned().unwrap_or_default(),
         }
     }
@@ -147,8 +153,12 @@ impl InventoryRefresh {
     fn has_kept_quorum(&self, snapshot: &AssetSnapshot) -> bool {
         let stayed =
             snapshot.servers.iter().filter(|(peer, server)| self.has_stayed(**peer, &server.run)).count();
-        let size = self.members.as_ref().map(|members| members.len().max(self.before.hosts.len()));
-        size.is_some_and(|size| stayed >= replication::quorum(size))
+        self.members.is_some() && stayed >= replication::quorum(self.size())
+    }
+
+    /// Returns how many peers the meta group has, or had at the last inventory if that was more.
+    fn size(&self) -> usize {
+        self.members.as_ref().map_or(0, BTreeSet::len).max(self.before.hosts.len())
     }
 
     /// Whether a server has returned since the last inventory, or had not caught up by then.
@@ -203,8 +213,9 @@ struct InventoryBuilder<'a> {
     has_kept_quorum: bool,
     /// The streams that vanished in a restart of all servers. `awaits_streams` is set while other missing
     /// streams may still load.
-    gone: Vec<(AssetKey, BTreeSet<PeerId>)>,
+    gone: Vec<GoneStream>,
     awaits_streams: bool,
+    survivors: SurvivorSearch,
     orphans: OrphanSearch,
     loss: MessageLoss,
     in_doubt: BTreeSet<PeerId>,
@@ -244,8 +255,9 @@ impl<'a> InventoryBuilder<'a> {
             is_after_full_restart: refresh.before.continuity.is_broken(snapshot),
             has_kept_quorum: refresh.has_kept_quorum(snapshot),
             gone: Vec::new(),
-            awaits_streams: snapshot.servers.values().any(|server| !server.has_meta_leader),
-            orphans: OrphanSearch::new(orphans.cloned(), continuity.seen_ns.max(*taken_ns)),
+            awaits_streams: false,
+            survivors: continuity.survivors,
+            orphans: OrphanSearch::new(orphans.cloned(), continuity.seen_ns.max(*taken_ns), refresh.size()),
             loss: MessageLoss { found_ns: now_ns, ..MessageLoss::default() },
             in_doubt: BTreeSet::new(),
             youngest_empty: None,
@@ -263,11 +275,6 @@ impl<'a> InventoryBuilder<'a> {
     fn place(&mut self, key: AssetKey, members: BTreeSet<PeerId>, condition: AssetCondition) {
         let since_ns = (!condition.is_healthy()).then(|| self.since_ns(&key, condition.is_broken()));
         self.placements.entry((members, condition, since_ns)).or_default().add(key);
-    }
-
-    fn record_loss<'p>(&mut self, stream: LostStream, members: impl Iterator<Item = &'p PeerId>) {
-        let runs = members.filter_map(|peer| Some(self.snapshot.servers.get(peer)?.run.clone()));
-        self.loss.add(stream, runs);
     }
 
     /// Returns an asset's condition, including earlier faults that still apply. For example, a write error
@@ -311,68 +318,12 @@ impl<'a> InventoryBuilder<'a> {
         condition
     }
 
-    /// Records the orphans that are gone as lost, and returns the others.
-    fn record_deleted_orphans(&mut self) -> Option<Orphans> {
-        let Inventory { placements, accounts, .. } = &self.refresh.before;
-        let current = self.placements.values().flat_map(Placement::keys);
-        let (remaining, deleted) =
-            self.orphans.finish(placements.iter().flat_map(Placement::keys), current, self.now_ns);
-        self.gone.retain(|(key, _)| !deleted.contains(key));
-        for key in &deleted {
-            let stream = LostStream { was_orphan: true, ..LostStream::new(key, accounts, None) };
-            self.record_loss(stream, self.snapshot.servers.keys());
-        }
-        remaining
-    }
-
-    fn record_restart_losses(&mut self) {
-        if self.refresh.before.continuity.explains(self.gone.len()) {
-            return;
-        }
-        for (key, members) in std::mem::take(&mut self.gone) {
-            let stream = LostStream { in_full_restart: true, ..LostStream::new(&key, &self.accounts, None) };
-            self.record_loss(stream, members.iter());
-        }
-    }
-
-    /// Keeps the sequences of the unlisted streams that no running server has deleted. A stream can look deleted
-    /// for a moment after its server has started with an empty store or was removed, and then return empty.
-    fn keep_vanished_sequences(&mut self) {
-        let (refresh, snapshot) = (self.refresh, self.snapshot);
-        let is_unlisted = |key: &AssetKey| !snapshot.assets.contains_key(key);
-        let watched = refresh.before.placements.iter().filter(|it| refresh.would_list(it, snapshot));
-        let deleted: BTreeSet<AssetKey> = watched.flat_map(Placement::keys).filter(is_unlisted).collect();
-        let has_vanished = |key: &AssetKey| is_unlisted(key) && !deleted.contains(key);
-        self.sequences.keep_vanished(&refresh.before.sequences, self.now_ns, has_vanished);
-    }
-
-    /// Looks for evidence that a listed stream has lost messages.
-    fn look_for_loss(&mut self, stream: &JudgedAsset<'_>, later: &AssetSnapshot) {
-        let Inventory { sequences, consumers_ahead, continuity, losses, .. } = &self.refresh.before;
-        let earlier = self.sequences.follow(stream, sequences);
-        let delivered = self.ahead.follow(stream, [self.snapshot, later], consumers_ahead);
-        if let Some(highest) = earlier.max(delivered) {
-            let lost = LostStream::new(stream.key, &self.accounts, Some((highest, stream.sequence)));
-            if earlier.is_some() || !losses.iter().any(|loss| loss.names(&lost.label)) {
-                self.record_loss(lost, stream.replicas.keys());
-            }
-        }
-        // Many applications recreate a missing stream, which would otherwise hide its loss in the restart. A
-        // stream that had vanished before the restart still has a sequence, but was not lost in it.
-        if self.is_after_full_restart
-            && sequences.was_recreated(stream)
-            && continuity.ended_before(stream.created_ns)
-            && self.refresh.before.has_stream(stream.key)
-        {
-            self.gone.push((stream.key.clone(), stream.replicas.keys().copied().collect()));
-        }
-        if self.sequences.are_ahead_of(stream) || self.ahead.is_unconfirmed(stream.key) {
-            self.in_doubt.extend(stream.replicas.keys());
-        }
-    }
-
     fn add_listed(&mut self, asset: &JudgedAsset<'_>, later: &AssetSnapshot) {
         self.place(asset.key.clone(), asset.replicas.keys().copied().collect(), self.condition(asset));
+        if asset.key.consumer.is_none() {
+            let Inventory { sequences, continuity, .. } = &self.refresh.before;
+            self.survivors.add_listed(asset, sequences.before_recreation(asset), continuity.seen_ns);
+        }
         if asset.change == Some(Change::Created) {
             return self.sequences.keep(asset.key, &self.refresh.before.sequences);
         }
@@ -408,7 +359,11 @@ impl<'a> InventoryBuilder<'a> {
         match members.iter().find_map(|peer| self.snapshot.health.get(&(key.clone(), *peer))) {
             Some(UnlistedStreamHealth::Unassigned) => {
                 if self.is_after_full_restart && self.refresh.before.continuity.has_watched(members) {
-                    self.gone.push((key.clone(), members.clone()));
+                    self.gone.push(GoneStream {
+                        key: key.clone(),
+                        members: members.clone(),
+                        may_have_survived: false,
+                    });
                 }
                 return false;
             }
@@ -417,6 +372,7 @@ impl<'a> InventoryBuilder<'a> {
             None if all_know && between(self.since_ns(key, true), self.now_ns) >= BROKEN_AFTER => {
                 self.record_loss(LostStream::new(key, &self.accounts, None), members.iter());
                 self.orphans.forget(key);
+                self.survivors.add_lost();
                 return false;
             }
             Some(UnlistedStreamHealth::Assigned(_)) | None => {}
@@ -439,6 +395,7 @@ impl<'a> InventoryBuilder<'a> {
     }
 
     fn finish(mut self, later: &AssetSnapshot, orphans: Option<Arc<Orphans>>) -> Inventory {
+        let (continuity, total_loss) = self.finish_restart();
         let (before, taken_ns) = (&self.refresh.before, self.now_ns);
         let mut hosts = before.hosts.clone();
         hosts.retain(|peer, _| self.refresh.is_member(peer));
@@ -475,8 +432,7 @@ impl<'a> InventoryBuilder<'a> {
         }
         let placements = self.placements.into_iter();
         let recent = before.losses.iter().filter(|loss| between(loss.found_ns, taken_ns) < LOSS_SHOWN);
-        let is_undecided =
-            self.snapshot.servers.is_empty() || (self.is_after_full_restart && self.awaits_streams);
+        let recent = recent.map(|loss| self.orphans.revise(loss.clone()));
         Inventory {
             taken_ns,
             hosts,
@@ -497,16 +453,15 @@ impl<'a> InventoryBuilder<'a> {
                 .map(|(peer, why)| (peer, why.to_owned()))
                 .collect(),
             peer_names: self.snapshot.peer_names.clone(),
-            suspects_loss: self.sequences.has_unconfirmed_loss() || self.ahead.has_unconfirmed_loss(),
+            suspects_loss: self.sequences.has_unconfirmed_loss()
+                || self.ahead.has_unconfirmed_loss()
+                || self.loss.has_orphans(),
             consumers_ahead: Arc::new(self.ahead),
-            continuity: if is_undecided {
-                before.continuity.clone()
-            } else {
-                ProcessContinuity::of(self.snapshot)
-            },
+            continuity,
             orphans,
+            total_loss,
             sequences: Arc::new(self.sequences),
-            losses: recent.cloned().chain((self.loss.streams > 0).then_some(self.loss)).collect(),
+            losses: recent.chain((self.loss.streams > 0).then_some(self.loss)).collect(),
             in_doubt: self.in_doubt,
             youngest_empty: self.youngest_empty,
         }

@@ -54,12 +54,31 @@ pub(crate) struct LostStores {
     /// The bytes on disk before the streams were lost; `None` if the loss was restored from an older
     /// release's alert.
     pub(crate) bytes: Option<u64>,
-    /// The peers that came back empty, and what they stored before; `None` if the loss was restored from an
-    /// alert.
-    pub(crate) emptied: Option<(Vec<PeerId>, StoreUsage)>,
+    pub(crate) evidence: LossEvidence,
     /// Whether the loss is resolved: the group has streams again, and either half of the data is back or the
     /// loss has been reported for long enough.
     pub(crate) is_over: bool,
+}
+
+/// How a watcher knows that a group has lost all its streams.
+#[derive(Clone, Debug)]
+pub(crate) enum LossEvidence {
+    /// A poll found these peers empty. Also holds what they stored before.
+    EmptyStores(Vec<PeerId>, StoreUsage),
+    /// The inventory found only new streams. Holds what the group stored before, if that is known.
+    NoSurvivor(Option<StoreUsage>),
+    /// The loss was restored from an open alert.
+    OpenAlert,
+}
+
+impl LossEvidence {
+    /// Whether this watcher found the loss itself.
+    pub(crate) fn is_firsthand(&self) -> bool {
+        match self {
+            Self::EmptyStores(..) | Self::NoSurvivor(_) => true,
+            Self::OpenAlert => false,
+        }
+    }
 }
 
 impl LostStores {
@@ -126,7 +145,22 @@ impl Stores {
     pub(crate) fn resume_loss(&mut self, group: &Name, since: Stamp, bytes: Option<u64>) {
         let loss = &mut self.0.entry(group.clone()).or_default().loss;
         if loss.as_ref().is_none_or(|loss| loss.is_over) {
-            *loss = Some(LostStores { since, bytes, emptied: None, is_over: false });
+            *loss = Some(LostStores { since, bytes, evidence: LossEvidence::OpenAlert, is_over: false });
+        }
+    }
+
+    /// Records that the inventory has found no stream from before `restart_ns`, unless a poll has shown that loss
+    /// too. Call it after [`Self::update`], so that the loss is reported even if as much data is stored again.
+    pub(crate) fn add_hidden_loss(
+        &mut self,
+        group: &Name,
+        restart_ns: i64,
+        before: Option<StoreUsage>,
+        now: Stamp,
+    ) {
+        let known = self.0.entry(group.clone()).or_default();
+        if known.loss.as_ref().is_none_or(|loss| loss.since.wall_ns() < restart_ns) {
+            known.record_loss(before.map(|it| it.bytes), LossEvidence::NoSurvivor(before), now);
         }
     }
 
@@ -184,12 +218,16 @@ impl GroupStores {
         self.empty_since = (is_empty && group.led).then(|| self.empty_since.unwrap_or(now));
         let has_lasted = self.empty_since.is_some_and(|since| now.since(since) >= RECREATED_WITHIN);
         if is_empty && (before.bytes > 0 || has_lasted) {
-            let running = self.loss.as_ref().filter(|loss| !loss.is_over);
-            // If the streams were recreated and lost again, keep reporting the larger loss.
-            let bytes = running.and_then(|loss| loss.bytes).max(Some(before.bytes));
-            let (since, members) = (running.map_or(now, |loss| loss.since), emptied().map(|(id, _)| *id));
-            self.loss =
-                Some(LostStores { since, bytes, emptied: Some((members.collect(), before)), is_over: false });
+            let evidence = LossEvidence::EmptyStores(emptied().map(|(id, _)| *id).collect(), before);
+            self.record_loss(Some(before.bytes), evidence, now);
         }
+    }
+
+    fn record_loss(&mut self, bytes: Option<u64>, evidence: LossEvidence, now: Stamp) {
+        let running = self.loss.as_ref().filter(|loss| !loss.is_over);
+        // If the streams were recreated and lost again, keep reporting the larger loss.
+        let bytes = running.and_then(|loss| loss.bytes).max(bytes);
+        let since = running.map_or(now, |loss| loss.since);
+        self.loss = Some(LostStores { since, bytes, evidence, is_over: false });
     }
 }

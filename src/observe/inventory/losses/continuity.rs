@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::SurvivorSearch;
 use crate::base::name::{Name, PeerId};
 use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
-use crate::observe::view::{Answer, GroupView};
+use crate::observe::view::{Answer, GroupView, StoreUsage};
 
 /// Tracks the server processes that listed their streams in the last inventory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -23,6 +24,12 @@ pub(crate) struct ProcessContinuity {
     pub(crate) seen_ns: i64,
     /// Whether none of the tracked processes responded in the last epoch.
     has_ended: bool,
+    /// What the group stored when all tracked processes last responded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) stored: Option<StoreUsage>,
+    /// What has become of the streams since all tracked processes exited.
+    #[serde(skip_serializing_if = "SurvivorSearch::is_unused")]
+    pub(crate) survivors: SurvivorSearch,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -39,7 +46,7 @@ struct ServerProcess {
 
 impl ProcessContinuity {
     /// Starts tracking the servers of a snapshot.
-    pub(crate) fn of(snapshot: &AssetSnapshot) -> Self {
+    pub(crate) fn of(snapshot: &AssetSnapshot, stored: StoreUsage) -> Self {
         let processes = snapshot.servers.iter().map(|(peer, server)| {
             (
                 *peer,
@@ -51,7 +58,12 @@ impl ProcessContinuity {
                 },
             )
         });
-        Self { processes: processes.collect(), seen_ns: snapshot.began.wall_ns(), has_ended: false }
+        Self {
+            processes: processes.collect(),
+            seen_ns: snapshot.began.wall_ns(),
+            stored: Some(stored),
+            ..Self::default()
+        }
     }
 
     /// Records which tracked processes responded in this epoch. Returns whether a server's stream count has
@@ -65,6 +77,9 @@ impl ProcessContinuity {
             return false;
         }
         self.seen_ns = now_ns;
+        if self.processes.iter().all(|(peer, run)| answering(*peer, run).is_some()) {
+            self.stored = Some(StoreUsage::of_group(group));
+        }
         let mut has_dropped = false;
         for (peer, run) in &mut self.processes {
             let Some(peer) = answering(*peer, run) else {

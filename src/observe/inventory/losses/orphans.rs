@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::MessageLoss;
 use crate::base::name::PeerId;
 use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::replication::{JudgedAsset, ReplicaState, quorum};
@@ -36,6 +37,9 @@ pub(crate) struct OrphanSearch {
     /// Whether a server has loaded one of the `orphaned` streams since the last refresh.
     has_new_orphan: bool,
     created_later: BTreeSet<AssetKey>,
+    /// The peers that have a Raft node of a `running` stream, and the size of the meta group.
+    with_log: BTreeSet<PeerId>,
+    peers: usize,
 }
 
 fn entry(key: &AssetKey) -> (Arc<str>, Arc<str>) {
@@ -44,27 +48,46 @@ fn entry(key: &AssetKey) -> (Arc<str>, Arc<str>) {
 
 impl OrphanSearch {
     /// `last_seen_ns` is when the servers of the last inventory were last seen.
-    pub(crate) fn new(before: Option<Orphans>, last_seen_ns: i64) -> Self {
+    pub(crate) fn new(before: Option<Orphans>, last_seen_ns: i64, peers: usize) -> Self {
         Self {
             restart_ns: before.as_ref().map_or(last_seen_ns, |it| it.restart_ns),
             before,
+            peers,
             ..Self::default()
         }
     }
 
     pub(crate) fn add_listed(&mut self, stream: &JudgedAsset<'_>, may_lack_log: impl Fn(PeerId) -> bool) {
-        let nodes = stream.members(|state| state.votes() || state == ReplicaState::Full).count();
+        let nodes = || stream.members(|state| state.votes() || state == ReplicaState::Full);
         // Count the replicas that exist, because fewer peers may be left than the stream should have.
-        let has_quorum = nodes >= quorum(stream.replicas.len());
+        let has_quorum = nodes().count() >= quorum(stream.replicas.len());
         let without_node = || stream.members(|state| state == ReplicaState::NoRaftNode);
         if stream.created_ns > self.restart_ns {
             self.created_later.insert(stream.key.clone());
         } else if stream.configured > 1 && has_quorum {
             self.running.insert(stream.key.clone());
+            self.with_log.extend(nodes());
         } else if stream.configured > 1 && without_node().next().is_some() {
             self.orphaned.insert(stream.key.clone());
             self.has_new_orphan |= without_node().any(may_lack_log);
         }
+    }
+
+    /// Whether a supposed orphan has its Raft nodes back, or a quorum of the peers runs other old streams. Fewer
+    /// peers may be the only ones that still have the log.
+    pub(crate) fn has_log_survived(&self) -> bool {
+        self.before.as_ref().is_some_and(|before| {
+            self.with_log.len() >= quorum(self.peers)
+                || self.running.iter().any(|key| before.streams.contains(&entry(key)))
+        })
+    }
+
+    /// Turns a loss since the restart into an ordinary one, if the log has survived.
+    pub(crate) fn revise(&self, mut loss: MessageLoss) -> MessageLoss {
+        if loss.found_ns > self.restart_ns && self.has_log_survived() {
+            loss.named.iter_mut().for_each(|stream| stream.was_orphan = false);
+        }
+        loss
     }
 
     /// Stops tracking a stream whose loss has been reported for another reason.

@@ -6,6 +6,7 @@ mod orphans;
 mod outputs;
 mod stop_gate;
 mod stuck;
+mod total_loss;
 mod writes;
 
 use std::collections::BTreeSet;
@@ -19,6 +20,7 @@ use crate::decide::alert::AlertRules;
 use crate::decide::impact::{AssetReport, Availability, HealthResponse};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
+use crate::observe::view::ClusterView;
 use crate::pipeline::{Pipeline, Settings};
 use crate::publish::event::Monitor;
 use crate::tools::asset_reports::ImpactList;
@@ -98,17 +100,31 @@ impl Watcher {
                     .health_checked(self.connect_error.map_or(Ok(answers), |why| Err(why.into())), now);
                 self.health_checks += round.targets.len();
             }
-            if let Some(refresh) = self.pipeline.keeper().due(&step.view, now) {
-                let cluster = FakeCluster { mute: self.ignores_refresh.clone(), ..self.cluster.clone() };
-                let mut snapshot = cluster.snapshot(refresh.begin(now), &refresh.targets);
-                refresh.targets.iter().for_each(|it| snapshot.faults.add_check(it.peer, self.health(it)));
-                let vanished = refresh.vanished(&snapshot);
-                cluster.explain(&mut snapshot, vanished);
-                self.pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot.clone()), now);
-                self.refreshes += 1;
-            }
+            self.refresh_if_due(&step.view);
         }
         events
+    }
+
+    fn refresh_if_due(&mut self, view: &ClusterView) {
+        let now = self.cluster.now;
+        if let Some(refresh) = self.pipeline.keeper().due(view, now) {
+            let cluster = FakeCluster { mute: self.ignores_refresh.clone(), ..self.cluster.clone() };
+            let mut snapshot = cluster.snapshot(refresh.begin(now), &refresh.targets);
+            refresh.targets.iter().for_each(|it| snapshot.faults.add_check(it.peer, self.health(it)));
+            let vanished = refresh.vanished(&snapshot);
+            cluster.explain(&mut snapshot, vanished);
+            self.pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot.clone()), now);
+            self.refreshes += 1;
+        }
+    }
+
+    /// Returns a new watcher that has only what this one has saved or sent.
+    fn successor(&mut self) -> Self {
+        let (mut next, now) = (Self::new(self.cluster.clone()), self.cluster.now);
+        let saved = json!(self.pipeline.keeper().inventories());
+        next.pipeline.keeper().adopt(serde_json::from_value(saved).unwrap(), now);
+        next.pipeline.adopt(self.pipeline.replicated_state([].iter()), now);
+        next
     }
 
     fn health(&self, target: &TargetServer) -> Result<HealthCheck, String> {
@@ -147,6 +163,12 @@ impl Watcher {
     fn removal(&self) -> String {
         self.report().losses(PeerId::of_server("s3"))
     }
+}
+
+/// Returns the state and the severity of each event of a check.
+fn severities_of(check: &str, events: &[Value]) -> Vec<String> {
+    let words = |event: &Value| ["state", "severity"].map(|it| event[it].as_str().unwrap()).join(" ");
+    events.iter().filter(|event| event["check"] == check).map(words).collect()
 }
 
 #[track_caller]

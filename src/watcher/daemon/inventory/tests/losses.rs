@@ -108,7 +108,13 @@ fn stream_missing_after_full_restart_is_reported_lost() {
     let cases: [(Edit, &str); 3] = [
         (|cluster| delete(cluster, "R3"), "APP/R3"),
         (|cluster| delete(cluster, "R1"), "APP/R1"),
-        (|cluster| cluster.change_all("R3", "/created", cluster.ago(0)), "APP/R3"),
+        (
+            |cluster| {
+                cluster.change_all("R3", "/created", cluster.ago(0));
+                (1..=3).for_each(|server| cluster.store(server, "R3", [0, 0, 0]));
+            },
+            "APP/R3",
+        ),
     ];
     for (meanwhile, stream) in cases {
         let mut watcher = watched();

@@ -4,6 +4,7 @@ use super::*;
 use crate::observe::inventory::InventoryRefresh;
 
 const ALL: [&str; 4] = ["A", "B", "ON1", "ON3"];
+const WARNING_THEN_PAGE: [&str; 2] = ["firing warning", "firing critical"];
 
 /// Returns a watcher whose `restarted` servers have just loaded their streams, but run no Raft nodes yet.
 fn after_restart(restarted: &[u8]) -> Watcher {
@@ -46,17 +47,93 @@ fn deleted_orphans_are_reported_after_a_takeover() {
         watcher.pipeline.keeper().adopt(serde_json::from_value(saved).unwrap(), watcher.cluster.now);
         watcher.cluster.assets.clear();
         let events = watcher.run(10);
-        let alert = events.iter().find(|event| event["check"] == "META_109").expect("an alert");
+        let alert = events.iter().rfind(|event| event["check"] == "META_109").expect("an alert");
         assert_description_has(alert, "APP/A and 3 more did not come back");
         assert_eq!(alert["severity"], "critical");
         assert_eq!(lost(&watcher), ALL);
     }
 }
 
-/// Returns the state and the severity of each event of META_109.
 fn severities(events: &[Value]) -> Vec<String> {
-    let words = |event: &Value| ["state", "severity"].map(|it| event[it].as_str().unwrap()).join(" ");
-    events.iter().filter(|event| event["check"] == "META_109").map(words).collect()
+    severities_of("META_109", events)
+}
+
+/// Deletes the R1 stream of s1 while no Raft node is running, and returns the events up to its first report.
+fn delete_early(watcher: &mut Watcher) -> Vec<Value> {
+    watcher.cluster.assets.remove("ON1");
+    let mut polls = (0..10).map(|_| watcher.run(1));
+    polls.find(|events| !severities(events).is_empty()).expect("an alert")
+}
+
+/// Healthy servers can apply a deletion just before they start their Raft nodes.
+#[test]
+fn deletion_just_before_the_raft_nodes_start_does_not_page() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    let first = delete_early(&mut watcher);
+    assert_eq!(severities(&first), ["firing warning"]);
+    assert!(json!(first).to_string().contains("Don't restart or reload yet"), "{first:#?}");
+    watcher.cluster.changes.clear();
+    let later = watcher.run(30);
+    assert_eq!(severities(&later), ["firing warning"]);
+    assert!(!json!(later).to_string().contains("restart or reload"), "{later:#?}");
+}
+
+#[test]
+fn page_for_orphans_resolves_once_an_old_stream_runs() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    delete_early(&mut watcher);
+    assert_eq!(severities(&watcher.run(2)), ["firing critical"]);
+    watcher.cluster.changes.clear();
+    assert_eq!(severities(&watcher.run(30)), ["resolved critical", "firing warning"]);
+}
+
+/// Restarts three servers, of which only those with `KEPT` run a Raft node, and deletes the other streams.
+fn delete_beside_a_running_stream(size: u8, kept: &[u8]) -> Vec<String> {
+    let assets: [(_, &[u8]); 3] = [("A", &[1, 2, 3]), ("B", &[1, 2, 3]), ("KEPT", kept)];
+    let mut watcher = Watcher::new(FakeCluster::new(size, &assets));
+    watcher.run(3);
+    watcher.cluster.restarts.extend([1, 2, 3]);
+    for server in 1..=3 {
+        ["A", "B"].iter().for_each(|stream| stop_raft_node(&mut watcher.cluster, server, stream));
+    }
+    watcher.run(5);
+    watcher.cluster.assets.retain(|name, _| name == "KEPT");
+    severities(&watcher.run(10))
+}
+
+/// The leftovers of deleted streams can outnumber the streams that run from the start.
+#[test]
+fn stream_that_runs_from_the_start_rules_out_a_page() {
+    assert_eq!(delete_beside_a_running_stream(3, &[1, 2, 3]), ["firing warning"]);
+}
+
+#[test]
+fn stream_that_runs_on_a_minority_of_the_peers_does_not_rule_out_a_page() {
+    assert_eq!(delete_beside_a_running_stream(5, &[4, 5]), WARNING_THEN_PAGE);
+}
+
+#[test]
+fn takeover_between_the_warning_and_the_page_for_orphans_pages() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    watcher.cluster.assets.clear();
+    assert_eq!(severities(&delete_early(&mut watcher)), ["firing warning"]);
+    assert_eq!(severities(&watcher.successor().run(10)), ["firing critical"]);
+}
+
+/// Streams that were created after the loss show nothing about the log that was lost.
+#[test]
+fn later_healthy_restart_keeps_the_page_for_orphans_open() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    watcher.cluster.assets.clear();
+    assert_eq!(severities(&watcher.run(10)), WARNING_THEN_PAGE);
+    watcher.cluster.assets.insert("NEW".into(), vec![1, 2, 3]);
+    watcher.run(10);
+    watcher.cluster.restarts.extend([1, 2, 3]);
+    (1..=3).for_each(|server| stop_raft_node(&mut watcher.cluster, server, "NEW"));
+    let mut events = watcher.run(5);
+    watcher.cluster.changes.clear();
+    events.extend(watcher.run(20));
+    assert_eq!(severities(&events), [""; 0]);
 }
 
 /// A page that outlived its cause would also keep blocking `ok-to-stop`.
@@ -64,7 +141,7 @@ fn severities(events: &[Value]) -> Vec<String> {
 fn page_for_orphans_resolves_while_a_later_loss_stays_a_warning() {
     let mut watcher = after_restart(&[1, 2, 3]);
     watcher.cluster.assets = [("NEW".into(), vec![1])].into();
-    assert_eq!(severities(&watcher.run(10)), ["firing critical"]);
+    assert_eq!(severities(&watcher.run(10)), WARNING_THEN_PAGE);
     watcher.cluster.now = watcher.cluster.now.plus(Duration::from_secs(560));
     watcher.cluster.store(1, "NEW", [0, 0, 0]);
     watcher.run(5);
@@ -79,7 +156,7 @@ fn orphans_page_beside_more_losses_than_can_be_named() {
     watcher.run(5);
     watcher.cluster.assets.retain(|name, _| others.contains(name));
     others.iter().for_each(|name| watcher.cluster.store(1, name, [0, 0, 0]));
-    assert_eq!(severities(&watcher.run(5)), ["firing critical"]);
+    assert_eq!(severities(&watcher.run(7)), WARNING_THEN_PAGE);
 }
 
 /// The servers keep their IDs, and are back before any of them counts as offline.
@@ -94,7 +171,7 @@ fn orphans_of_a_quickly_undone_reload_page() {
     (1..=3).for_each(|server| stop_raft_node(&mut watcher.cluster, server, "A"));
     watcher.run(30);
     watcher.cluster.assets.clear();
-    assert_eq!(severities(&watcher.run(10)), ["firing critical"]);
+    assert_eq!(severities(&watcher.run(10)), WARNING_THEN_PAGE);
     assert_eq!(lost(&watcher), ["A", "ON1"]);
 }
 

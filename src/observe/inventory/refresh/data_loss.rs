@@ -1,0 +1,110 @@
+//! The steps of a refresh that look for lost streams and messages.
+
+use std::collections::BTreeSet;
+
+use super::InventoryBuilder;
+use crate::base::name::PeerId;
+use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot};
+use crate::observe::inventory::losses::Orphans;
+use crate::observe::inventory::{Inventory, LostStream, Placement, ProcessContinuity, TotalLoss};
+use crate::observe::replication::JudgedAsset;
+
+/// A stream that is missing after a restart of all servers, or was created again.
+pub(super) struct GoneStream {
+    pub(super) key: AssetKey,
+    pub(super) members: BTreeSet<PeerId>,
+    /// Whether it is a memory stream that only looks new. Any restart of all servers empties those.
+    pub(super) may_have_survived: bool,
+}
+
+impl InventoryBuilder<'_> {
+    pub(super) fn record_loss<'p>(&mut self, stream: LostStream, members: impl Iterator<Item = &'p PeerId>) {
+        let runs = members.filter_map(|peer| Some(self.snapshot.servers.get(peer)?.run.clone()));
+        self.loss.add(stream, runs);
+    }
+
+    /// Records the orphans that are gone as lost, and returns the others.
+    pub(super) fn record_deleted_orphans(&mut self) -> Option<Orphans> {
+        let Inventory { placements, accounts, .. } = &self.refresh.before;
+        let current = self.placements.values().flat_map(Placement::keys);
+        let (remaining, deleted) =
+            self.orphans.finish(placements.iter().flat_map(Placement::keys), current, self.now_ns);
+        self.gone.retain(|stream| !deleted.contains(&stream.key));
+        let was_orphan = !self.orphans.has_log_survived();
+        for key in &deleted {
+            let stream = LostStream { was_orphan, ..LostStream::new(key, accounts, None) };
+            self.record_loss(stream, self.snapshot.servers.keys());
+        }
+        remaining
+    }
+
+    pub(super) fn record_restart_losses(&mut self) {
+        if self.refresh.before.continuity.explains(self.gone.len()) {
+            return;
+        }
+        for GoneStream { key, members, may_have_survived } in std::mem::take(&mut self.gone) {
+            if !may_have_survived {
+                self.survivors.add_lost();
+            }
+            let stream = LostStream { in_full_restart: true, ..LostStream::new(&key, &self.accounts, None) };
+            self.record_loss(stream, members.iter());
+        }
+    }
+
+    /// Keeps the sequences of the unlisted streams that no running server has deleted. A stream can look deleted
+    /// for a moment after its server has started with an empty store or was removed, and then return empty.
+    pub(super) fn keep_vanished_sequences(&mut self) {
+        let (refresh, snapshot) = (self.refresh, self.snapshot);
+        let is_unlisted = |key: &AssetKey| !snapshot.assets.contains_key(key);
+        let watched = refresh.before.placements.iter().filter(|it| refresh.would_list(it, snapshot));
+        let deleted: BTreeSet<AssetKey> = watched.flat_map(Placement::keys).filter(is_unlisted).collect();
+        let has_vanished = |key: &AssetKey| is_unlisted(key) && !deleted.contains(key);
+        self.sequences.keep_vanished(&refresh.before.sequences, self.now_ns, has_vanished);
+    }
+
+    /// Looks for evidence that a listed stream has lost messages.
+    pub(super) fn look_for_loss(&mut self, stream: &JudgedAsset<'_>, later: &AssetSnapshot) {
+        let Inventory { sequences, consumers_ahead, continuity, losses, .. } = &self.refresh.before;
+        let earlier = self.sequences.follow(stream, sequences);
+        let delivered = self.ahead.follow(stream, [self.snapshot, later], consumers_ahead);
+        if let Some(highest) = earlier.max(delivered) {
+            let lost = LostStream::new(stream.key, &self.accounts, Some((highest, stream.sequence)));
+            if earlier.is_some() || !losses.iter().any(|loss| loss.names(&lost.label)) {
+                self.record_loss(lost, stream.replicas.keys());
+            }
+        }
+        // Many applications recreate a missing stream, which would otherwise hide its loss in the restart. A
+        // stream that had vanished before the restart still has a sequence, but was not lost in it. The sequence
+        // must have fallen, because before nats-server 2.14 declaring a stream again can change its creation time.
+        if self.is_after_full_restart
+            && sequences.before_recreation(stream).is_some_and(|old| stream.sequence < old)
+            && continuity.ended_before(stream.created_ns)
+            && self.refresh.before.has_stream(stream.key)
+        {
+            let (key, members) = (stream.key.clone(), stream.replicas.keys().copied().collect());
+            self.gone.push(GoneStream { key, members, may_have_survived: stream.in_memory });
+        }
+        if self.sequences.are_ahead_of(stream) || self.ahead.is_unconfirmed(stream.key) {
+            self.in_doubt.extend(stream.replicas.keys());
+        }
+    }
+
+    /// Returns the processes to track from now on, and the total loss if this refresh has found one.
+    pub(super) fn finish_restart(&mut self) -> (ProcessContinuity, Option<TotalLoss>) {
+        let (servers, mut continuity) = (&self.snapshot.servers, self.refresh.before.continuity.clone());
+        if servers.is_empty() {
+            return (continuity, None);
+        }
+        // Don't wait for servers that are still down, because the page must come before one starts on its old store.
+        let is_total = self.is_after_full_restart && !self.awaits_streams && self.survivors.conclude();
+        let loss =
+            is_total.then_some(TotalLoss { restart_ns: continuity.seen_ns, stored: continuity.stored });
+        let is_undecided = self.awaits_streams || servers.values().any(|server| !server.has_meta_leader);
+        if self.is_after_full_restart && is_undecided {
+            continuity.survivors = self.survivors;
+            (continuity, loss)
+        } else {
+            (ProcessContinuity::of(self.snapshot, self.refresh.stored), loss)
+        }
+    }
+}
