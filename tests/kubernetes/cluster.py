@@ -30,7 +30,7 @@ class Site:
         self.folder.mkdir()
         (self.folder / "password").write_text("metawatch")
         self.urls = [f"nats://{self.host(server)}:4222" for server in SERVERS]
-        self.processes, self.proxies, self.writers = {}, [], []
+        self.processes, self.sidecars, self.proxies, self.writers = {}, {}, [], []
         self.crashing, self.cut_off, self.slow = set(), set(), set()
         self.acks = {stream: {} for stream in STREAMS}
 
@@ -211,6 +211,10 @@ class Site:
         status, answer = await self.plane.api("POST", path, eviction)
         assert status in (201, 429), answer
         return status == 201
+
+    async def install_watchers(self):
+        watchers = (await self.example("deployment.yaml")).replace("<a unique name>", self.name)
+        await self.kubectl("apply", "--filename", "-", text=watchers)
 
     async def install_guard(self):
         await self.kubectl("label", "namespace", self.name, "metawatch-guard=on")

@@ -19,6 +19,7 @@ from kubelet import Kubelet, is_ready
 from plane import Plane, until
 from policy import Policy
 from restore import copy_a_stopped_store, restore_a_store
+from total_loss import lose_streams_behind_the_service, lose_streams_beside_sidecars
 
 FAULTS = ("cut off", "lagging", "crashing")
 # A fault begins this long before the rollout or the drain, and ends this long after their start.
@@ -118,8 +119,7 @@ async def scale_to_zero(site):
 
 async def warn_after_ten_minutes(site):
     """The watchers of deployment.yaml, applied without the Prometheus operator, name what keeps the gate closed."""
-    watchers = (await site.example("deployment.yaml")).replace("<a unique name>", site.name)
-    await site.kubectl("apply", "--filename", "-", text=watchers)
+    await site.install_watchers()
     await site.install_guard()
     client = await nats.connect(site.urls[2], user="metawatch", password="metawatch", inbox_prefix="_METAWATCH")
     alerts = await client.subscribe("metawatch.alert.META_110.>")
@@ -198,6 +198,8 @@ async def everything(kubelet, options):
         scale_to_zero,
         restore_a_store,
         copy_a_stopped_store,
+        lose_streams_behind_the_service,
+        lose_streams_beside_sidecars,
     )
     attempts = [attempt(promise.__name__.replace("_", "-"), promise) for promise in promises]
     faults = [FAULTS[number % len(FAULTS)] for number in range(options.rounds)] + [None] * (options.rounds // 3)

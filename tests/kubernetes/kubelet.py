@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import re
 import signal
 import time
 
@@ -39,7 +40,7 @@ class Kubelet:
 
 
 class Pod:
-    """Runs the first container of a pod."""
+    """Runs the first container of a pod, and a watcher if the pod has that sidecar."""
 
     def __init__(self, kubelet, pod):
         self.kubelet, self.spec, self.container = kubelet, pod["spec"], pod["spec"]["containers"][0]
@@ -50,10 +51,13 @@ class Pod:
 
     async def live(self):
         container = asyncio.create_task(self.keep_running())
+        sidecar = self.site.sidecars[self.name] = await self.start_sidecar()
         try:
             await self.deleted.wait()
         finally:
             container.cancel()
+            if sidecar and sidecar.returncode is None:
+                sidecar.terminate()
         if self.process and self.process.returncode is None:
             # The chart's preStop hook starts lame duck mode, in which the SIGTERM after it has no effect.
             self.process.send_signal(signal.SIGUSR2 if self.is_server else signal.SIGTERM)
@@ -64,13 +68,20 @@ class Pod:
                 await self.process.wait()
         await self.kubelet.plane.api("DELETE", self.path, {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}})
 
+    async def start_sidecar(self):
+        for container in self.spec["containers"][1:]:
+            if container["name"] == "metawatch":
+                words, log = [os.environ["METAWATCH"], *container["args"]], self.log.with_suffix(".sidecar.log")
+                return await spawn(words, log, self.variables(container) | {"METAWATCH_CONNECTION_NAME": self.name})
+        return None
+
     async def keep_running(self):
         while True:
             await self.report(False)
             if self.name not in self.site.crashing:
                 server = self.is_server and self.site.server_command(self.name)
                 words = server or self.container.get("command") or [os.environ["METAWATCH"], *self.container["args"]]
-                self.process = await spawn(words, self.log, self.variables())
+                self.process = await spawn(words, self.log, self.variables(self.container))
                 self.site.processes[self.name] = self.process
                 probing = asyncio.create_task(self.probe())
                 try:
@@ -80,11 +91,13 @@ class Pod:
                 await self.report(False)
             await asyncio.sleep(2)
 
-    def variables(self):
+    def variables(self, container):
         """Puts addresses in place of the service's name, and folders in place of the volumes."""
-        own = {it["name"]: it["value"] for it in self.container.get("env", []) if "value" in it}
+        own = {it["name"]: it["value"] for it in container.get("env", []) if "value" in it}
         for name, value in own.items():
-            value = value.replace("nats://nats:4222", ",".join(self.site.urls))
+            value = re.sub("nats://nats(-headless)?:4222", ",".join(self.site.urls), value)
+            if self.is_server:
+                value = value.replace("//127.0.0.1:", f"//{self.site.host(self.name)}:")
             own[name] = value.replace("/etc/metawatch", str(self.site.folder))
         unshared = {"METAWATCH_STATE": "none", "METAWATCH_LISTEN": "127.0.0.1:0"}
         return {name: unshared.get(name, value) for name, value in own.items()}
@@ -116,7 +129,7 @@ class Pod:
                     async with self.kubelet.http.get(url) as answer:
                         return answer.status == 200
                 words = [os.environ["METAWATCH"], *probe["exec"]["command"][1:]]
-                process = await spawn(words, self.log, self.variables())
+                process = await spawn(words, self.log, self.variables(self.container))
                 try:
                     return await process.wait() == 0
                 finally:
