@@ -1,6 +1,7 @@
-"""Restarts healthy servers while an application creates and deletes streams, and counts the pages for lost streams.
+"""Counts the pages for lost streams, META_105 and META_109, and fails if one is false or missing.
 
-No restart here loses a store or a meta log, so the script fails if META_105 or META_109 pages at all.
+A workload restarts healthy servers at random while an application creates and deletes streams, so it must never page.
+An outage follows a script, and must page once if it loses the streams.
 """
 
 import argparse
@@ -19,9 +20,9 @@ from pathlib import Path
 
 import nats
 from application import Application, connect
+from outages import ALL, OUTAGES, Deployment, Site
 from servers import Servers, until
 
-ALL = ("s1", "s2", "s3")
 # The watcher logs a critical event as an error.
 PAGE = re.compile(r'ERROR.*check="META_10[59]".*')
 MIXED = tuple(itertools.product(("file", "memory"), (1, 3)))
@@ -151,15 +152,52 @@ async def trial(name: str, options: argparse.Namespace) -> bool:
     return not pages
 
 
+async def outage_trial(name: str, options: argparse.Namespace) -> bool:
+    outage, programs = OUTAGES[name], ["metawatch", *options.compare]
+    servers = Servers(options.server.resolve(), Path(tempfile.mkdtemp(prefix=f"false-pages-{name}-")), ALL)
+    deployments = [
+        Deployment(program, f"watchers{number}", servers.folder / f"watchers{number}.log")
+        for number, program in enumerate(programs * options.deployments)
+    ]
+    try:
+        for server in ALL:
+            await servers.start(server)
+            await asyncio.sleep(0.3)
+        application = Application(await connect(servers, "app"), (), ())
+        try:
+            await outage.run(Site(servers, application, deployments))
+        finally:
+            await application.close()
+    finally:
+        await servers.close()
+    verdicts = []
+    for program in programs:
+        own = [it for it in deployments if it.program == program]
+        pages = collections.Counter(check for it in own for check in it.pages())
+        warned = sum(any(level == "WARN" for level, _ in it.events()) for it in own)
+        verdicts.append(all(tuple(it.pages()) == outage.pages for it in own) and (outage.may_warn or not warned))
+        verdict = "ok" if verdicts[-1] else f"FAILED, see {servers.folder}"
+        print(f"{name}, {program}: {len(own)} deployments, pages {dict(pages)}, {warned} warned: {verdict}", flush=True)
+    if all(verdicts):
+        shutil.rmtree(servers.folder)
+    return verdicts[0]
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("server", type=Path, metavar="NATS_SERVER", help="a nats-server program")
     parser.add_argument("--workload", action="append", choices=WORKLOADS, help="only this one; can be repeated")
+    parser.add_argument("--outage", action="append", choices=OUTAGES, help="only this one; can be repeated")
+    parser.add_argument("--deployments", type=int, default=3, help="how many independent watchers see each outage")
+    parser.add_argument("--compare", action="append", default=[], help="another metawatch to count for in an outage")
     parser.add_argument("--rounds", type=int, default=3, help="how often to inject each fault")
     parser.add_argument("--operator", action="store_true", help="run the servers in operator mode")
     parser.add_argument("--one-peer", action="store_true", help="first remove two of the three peers")
     options = parser.parse_args()
-    results = [asyncio.run(trial(name, options)) for name in options.workload or WORKLOADS]
+    is_chosen = options.workload or options.outage
+    workloads, outages = (options.workload or [], options.outage or []) if is_chosen else (WORKLOADS, OUTAGES)
+    results = [asyncio.run(outage_trial(name, options)) for name in outages]
+    results += [asyncio.run(trial(name, options)) for name in workloads]
     return 0 if all(results) else 1
 
 

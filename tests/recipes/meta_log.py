@@ -68,9 +68,7 @@ async def reload_without_jetstream(operator: Operator) -> None:
 
     await asyncio.sleep(20)
     for server in ALL:
-        file = operator.servers.configure(server)
-        file.write_text(re.sub(r"(?m)^jetstream .*$", "", file.read_text()))
-        operator.servers.processes[server].send_signal(signal.SIGHUP)
+        operator.servers.disable_jetstream(server)
     await until("the reload disables JetStream", are_disabled)
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 import signal
 import socket
 import time
@@ -127,6 +128,12 @@ class Servers:
         for name in self.processes.keys() & self.ports.keys():
             self.configure(name)
             self.processes[name].send_signal(signal.SIGHUP)
+
+    def disable_jetstream(self, name: str) -> None:
+        """Reloads a server without its `jetstream` block, which it has again at its next start."""
+        file = self.configure(name)
+        file.write_text(re.sub(r"(?m)^jetstream .*$", "", file.read_text()))
+        self.processes[name].send_signal(signal.SIGHUP)
 
     async def start(self, name: str, server_name: str | None = None) -> None:
         file, log = self.configure(name, server_name), self.folder / f"{name}.log"
