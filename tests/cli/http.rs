@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "how long a client is borne is real time")]
 
+use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -305,11 +306,15 @@ async fn connection_flood_is_limited() {
     let server = serve(&[]);
     server.publish(Some(test_watcher(2).status()), None);
     let before = resident();
-    let mut open = Vec::new();
+    let mut open = VecDeque::<TcpStream>::new();
     for _ in 0..1_000 {
+        // Both ends count against the usual limit of 1,024 open files. The server has closed the oldest by now.
+        if open.len() == 600 {
+            assert_eq!(read_to_end(&mut open.pop_front().unwrap()).await, "");
+        }
         // Connect sequentially, because this many connections would overflow the listen backlog.
         if let Ok(Ok(stream)) = timeout(Duration::from_secs(2), TcpStream::connect(server.address())).await {
-            open.push(stream);
+            open.push_back(stream);
         }
     }
     assert!(open.len() > 400, "{}", open.len());
@@ -340,6 +345,9 @@ async fn connection_flood_is_limited() {
 
 #[tokio::test]
 async fn slow_clients_do_not_block_probes() {
+    if has_passed_in_another_process("cli::http::slow_clients_do_not_block_probes") {
+        return;
+    }
     let server = serve(&[]);
     server.publish(Some(test_watcher(2).status()), None);
     let mut slow = Vec::new();
@@ -354,8 +362,8 @@ async fn slow_clients_do_not_block_probes() {
     }
 }
 
-/// Reruns a test in a child process, so that other tests don't affect its memory use. Returns `false` in the
-/// child.
+/// Reruns a test in a child process, so that it shares neither its memory nor its limit of open files with other
+/// tests. Returns `false` in the child.
 fn has_passed_in_another_process(test: &str) -> bool {
     const IS_ALONE: &str = "METAWATCH_TEST_IS_ALONE";
     if std::env::var_os(IS_ALONE).is_some() {

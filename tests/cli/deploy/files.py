@@ -86,7 +86,7 @@ def compose(folder, document):
 
 def main(deploy):
     if yaml is None:
-        return skip("compose and Kubernetes", "python3 has no yaml (pip install kubernetes-validate brings it)")
+        return skip("compose and Kubernetes", "python3 has no yaml (pip install kubernetes-validate==1.37.0 brings it)")
     compose(deploy / "compose", yaml.safe_load((deploy / "compose/compose.yaml").read_text()))
     folder = deploy / "kubernetes"
     documents = [d for name in ("deployment", "service-monitor", "forward", "guard-gate") for d in yaml.safe_load_all((folder / f"{name}.yaml").read_text())]
