@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use metawatch::report::style::width;
 
-use crate::cluster::binary::nats_server;
+use crate::cluster::binary::{DEFAULT_VERSION, nats_server};
 use crate::cluster::tested_version;
 
 fn demo(arguments: &[&str]) -> Child {
@@ -37,6 +37,22 @@ fn demo_shows_stop_crash_and_next_steps() {
     // Lines with a server URL may exceed 80 columns.
     let wide: Vec<&str> = text.lines().filter(|line| width(line) > 80 && !line.contains("nats://")).collect();
     assert!(wide.is_empty(), "{wide:?}");
+}
+
+/// Any other user can put a program into the temporary directory.
+#[test]
+fn demo_without_home_runs_nothing_from_the_temporary_directory() {
+    let shared = tempfile::tempdir().expect("a directory");
+    let plant = r#"cp "$0" metawatch && mkdir -p "nats-server/$1" && cd "nats-server/$1" &&
+        printf '#!/bin/sh\n: >"$TMPDIR/ran"\n' >nats-server && chmod +x nats-server"#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", plant, env!("CARGO_BIN_EXE_metawatch"), DEFAULT_VERSION]).current_dir(&shared);
+    assert!(shell.status().expect("a shell").success());
+    let mut demo = Command::new(shared.path().join("metawatch"));
+    let output = demo.arg("demo").env_clear().env("TMPDIR", shared.path()).output().expect("a process");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!shared.path().join("ran").exists(), "{error}");
+    assert!(!output.status.success() && error.contains("HOME") && error.contains("NATS_SERVER"), "{error}");
 }
 
 #[test]
