@@ -110,15 +110,16 @@ last_sequence() {
 }
 
 # Prints the directories that hold a different stream of this name than its newest replica, as when an application has
-# created it again. Such a stream has a later message despite its lower sequence, or ended before the newest replica
-# was created and got its first message. Creation times alone prove nothing, because a restart can change them.
+# created it again. Such a stream began after the newest replica's last message, or ended before that replica was
+# created and got its first message. Creation times alone prove nothing, because a restart can change them. Nor do the
+# times of the last messages, because each server dates a skipped sequence itself.
 list_other_streams() {
   local directory
   name=$1 awk -F/ '
     $NF "" != ENVIRON["name"] { next }
     { split($0, field, " ") }
     !seen++ { created = field[3]; first = field[4]; last = field[5]; next }
-    field[2] > 0 && ((field[5] > last && last > "2000") || (field[5] < created && field[5] < first))
+    field[2] > 0 && ((field[4] > last && field[4] != first && last > "2000") || (field[5] < created && field[5] < first))
   ' "$scratch/replicas" | while read -r _ _ _ _ _ directory; do echo "$directory"; done
 }
 
@@ -222,8 +223,8 @@ list_remaining_work() {
     echo "SOURCES $name can source all messages of its origins again, now or at the next restart. Warn its owners"
   fi
   if read -r other < <(list_other_streams "$name"); then
-    echo "OTHER $name: $other holds a different stream of that name, which was not restored." \
-      "Recover its messages with metawatch explain late-restore"
+    echo "OTHER $name: $other seems to hold a different stream of that name, which was not restored." \
+      "Compare it, and recover any other messages, with metawatch explain late-restore"
   fi
 }
 

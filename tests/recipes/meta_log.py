@@ -235,6 +235,7 @@ async def fail_and_recover(operator: Operator, full: tuple[str, ...] = ()) -> No
     """Fills these disks, or else disables JetStream by a reload."""
     async with busy(operator) as traffic:
         await add_idle_consumers(operator)
+        await skip_a_last_message(operator)
         await (fill_disks(operator, full) if full else reload_without_jetstream(operator))
         await expect_warning(operator)
         await traffic.pause()
@@ -244,6 +245,18 @@ async def fail_and_recover(operator: Operator, full: tuple[str, ...] = ()) -> No
             await restart(operator, full)
             await finish(operator)
         await expect_positions(operator)
+
+
+async def skip_a_last_message(operator: Operator) -> None:
+    """Each server dates a skipped sequence itself, so these equal replicas end at different times."""
+    application = operator.application
+    config = {"name": "SKIPPED", "subjects": ["skipped.*"], "retention": "interest", "num_replicas": 3}
+    consumer = {"durable_name": "some", "ack_policy": "explicit", "filter_subject": "skipped.wanted"}
+    await application.insist("STREAM.CREATE.SKIPPED", config)
+    await application.insist("CONSUMER.DURABLE.CREATE.SKIPPED.some", {"stream_name": "SKIPPED", "config": consumer})
+    await asyncio.sleep(2)
+    for subject in ("wanted", "unwanted"):
+        await publish(application, f"skipped.{subject}", b"message")
 
 
 async def recover_after_two_restarts(operator: Operator) -> None:
