@@ -89,6 +89,10 @@ fn for_full_storage(shown: &str) -> Vec<Advice> {
              nats-server 2.12.7, a reload raises an explicit limit. A restart empties its R1 memory streams, \
              so first read `metawatch explain restart`"
         )),
+        instruct(
+            "if you restart several full servers, restart the one that is furthest behind last, or messages can \
+             be lost. `nats server stream-check` shows each replica's last sequence",
+        ),
     ]
 }
 

@@ -61,6 +61,7 @@ pub(super) fn for_incomplete_replicas() -> Vec<Advice> {
 pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
     vec![
         run_metawatch("list the streams that have fewer servers than replicas", "impact"),
+        keep_removed_server_stopped(),
         instruct(
             "if the cluster was shrunk on purpose, lower their replica count. Their consumers can lose \
              messages that way, so follow `metawatch explain scale-down`",
@@ -70,6 +71,13 @@ pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
              streams lose messages on it unless you first follow `metawatch explain interest`",
         ),
     ]
+}
+
+fn keep_removed_server_stopped() -> Advice {
+    instruct(
+        "if a server was removed by mistake, do not start it again, because it would delete the only copy of its \
+         R1 streams. Follow `metawatch explain rejoin`",
+    )
 }
 
 /// Warns that a server only seems to be behind if another replica has kept outdated messages.
@@ -83,6 +91,7 @@ pub(super) fn keep_the_leader(name: &str) -> Advice {
 /// Returns the advice for streams whose messages are gone.
 pub(super) fn for_lost_messages() -> Vec<Advice> {
     vec![
+        keep_removed_server_stopped(),
         instruct(
             "tell the owners of these streams that new messages reuse the lost sequence numbers, so \
              consumers may skip them",

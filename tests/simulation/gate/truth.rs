@@ -42,7 +42,9 @@ pub(super) fn dangers(
         };
         // While most servers are full, no replica can catch up, so one that is behind can't be waited for.
         let is_stalled = is_a_repair && going().all(is_full) && is_down;
-        // Nor can it be elected, so a gap in it does no harm yet. An empty one endangers only its own stream.
+        // A gap in it is excused too, because `ok-to-stop` cannot detect it. It isn't harmless: once its server has
+        // restarted, the replica can lead a consumer, which then skips the gap. An empty replica endangers only its
+        // own stream.
         let waits = |server| {
             if stream.empty == Some(server) { going().count() == 0 } else { stream.behind == Some(server) }
         };
