@@ -35,12 +35,14 @@ route:
       receiver: notice
       group_by: [alertname, system, group]
       group_wait: 1s
+      group_interval: 35s
       repeat_interval: 24h
     # The same warnings from the rules, in case you run no forwarder.
     - matchers: ['alertname="MetawatchIncident"', 'check=~"META_(104|107|109)"']
       receiver: notice
       group_by: [job, check]
       group_wait: 1s
+      group_interval: 35s
       repeat_interval: 24h
 
 receivers:

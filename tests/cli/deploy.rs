@@ -241,6 +241,15 @@ fn group_interval_exceeds_alertmanager_peer_wait() {
     assert!(shortest > wait, "the third member waits {wait:?}, but a group only {shortest:?}");
 }
 
+/// With the default of 5 minutes, a warning that returns soon after its resolution would wait that long.
+#[test]
+fn every_alertmanager_route_sets_group_interval() {
+    let routes = shipped("alertmanager.yml");
+    for route in routes.split("- matchers:").skip(1) {
+        assert!(route.contains("\n      group_interval: 35s\n"), "{route}");
+    }
+}
+
 /// A recurring fault needs a new Alertmanager group. In its old group, the page would wait for
 /// `group_interval` instead of `group_wait`.
 #[test]
