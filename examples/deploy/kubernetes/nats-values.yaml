@@ -115,7 +115,7 @@ config:
         {{- else if or $auth.user $auth.username }}
           {{- fail "metawatch: cannot add a second user to a server with a single user. Write it as authorization.users: [{user: NAME, password: PASSWORD}]" }}
         {{- else if and (or (hasKey $config "authorization") (omit $accounts ($config.system_account | default "$SYS"))) (not (contains `"users":[{` $shape)) }}
-          {{- fail "metawatch: your authorization or accounts block has no users, and adding the first one locks all clients out. Upgrade to nats-server 2.12.7 or later (on 2.11, 2.11.16), where it is safe, and add a no_auth_user for them" }}
+          {{- fail "metawatch: your authorization or accounts block has no users, and adding the first one locks all clients out. Upgrade to nats-server 2.12.7 or later (on 2.11, 2.11.16), which fixes NATS advisory 2026-16, and add a no_auth_user for them" }}
         {{- end }}
         {{- range $name, $block := pick $config "mqtt" "websocket" "ws" }}
           {{- $login := $block.authorization | default $block.authentication | default dict }}
