@@ -404,7 +404,7 @@ impl Driver {
         for output in outputs {
             match output {
                 Output::Effect(effect) => over |= self.carry_out(effect),
-                Output::RefreshAssets(refresh) => self.inventory.refresh(refresh),
+                Output::RefreshAssets(refresh) => self.inventory.refresh(*refresh),
                 Output::CheckHealth(round) => self.inventory.check_health(round),
                 Output::ServeInventories(inventories) => self.inventory.serve(inventories),
                 Output::SaveAuxState(aux_state, content) => {

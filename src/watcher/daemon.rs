@@ -295,7 +295,7 @@ impl Daemon {
         let mut effects = Vec::new();
         match input {
             Input::Wake(wake) => self.handle_wake(wake, now, &mut effects),
-            Input::AssetsRefreshed(result) => self.handle_refresh(result, now),
+            Input::AssetsRefreshed(result) => self.handle_refresh(*result, now),
             Input::HealthChecked(answers) => self.handle_health_checks(answers, now),
             Input::GateReported(report) => self.pipeline.gate_reports.record(report, now),
             Input::CredentialsRejected(rejection) => self.rejection = rejection,

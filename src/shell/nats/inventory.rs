@@ -250,7 +250,7 @@ impl InventoryTasks {
     /// Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<Input> {
         tokio::select! {
-            refreshed = self.results.recv() => refreshed.map(Input::AssetsRefreshed),
+            refreshed = self.results.recv() => refreshed.map(Box::new).map(Input::AssetsRefreshed),
             responses = self.health_responses.recv() => responses.map(Input::HealthChecked),
         }
     }

@@ -25,7 +25,7 @@ use crate::watcher::election::{AuxState, PeerMessage};
 #[derive(Debug)]
 pub(crate) enum Input {
     Wake(Wake),
-    AssetsRefreshed(RefreshResult),
+    AssetsRefreshed(Box<RefreshResult>),
     HealthChecked(HealthResponses),
     GateReported(GateReport),
     /// The total number of malformed service requests since startup.
@@ -43,7 +43,7 @@ pub(crate) enum Output {
     Effect(Effect),
     /// List a group's streams and consumers. This is not requested again until [`Input::AssetsRefreshed`]
     /// reports the result.
-    RefreshAssets(InventoryRefresh),
+    RefreshAssets(Box<InventoryRefresh>),
     /// Send health checks to the servers. No more are requested until [`Input::HealthChecked`] reports the
     /// responses.
     CheckHealth(HealthRound),

@@ -10,7 +10,7 @@ impl Daemon {
     pub(super) fn advance_inventory(&mut self, now: Stamp, outputs: &mut Vec<Output>) {
         if self.pipeline.keeper().options.every.is_some() {
             outputs.extend(self.exchange_inventories(now).map(Output::ServeInventories));
-            outputs.extend(self.due_refresh(now).map(Output::RefreshAssets));
+            outputs.extend(self.due_refresh(now).map(Box::new).map(Output::RefreshAssets));
             outputs.extend(self.due_health_round(now).map(Output::CheckHealth));
         }
     }

@@ -51,6 +51,6 @@ impl Story {
                 if node.blind { Err("no connection".to_owned()) } else { self.list_assets(target) },
             );
         }
-        self.process(who, Input::AssetsRefreshed(refresh.finish(&snapshot, &snapshot)));
+        self.process(who, Input::AssetsRefreshed(Box::new(refresh.finish(&snapshot, &snapshot))));
     }
 }

@@ -309,7 +309,7 @@ impl Story {
                 }
                 Output::RefreshAssets(refresh) => {
                     let after = self.delays.below(800) as i64;
-                    self.schedule(who, after, Pending::RefreshAssets(Box::new(refresh)));
+                    self.schedule(who, after, Pending::RefreshAssets(refresh));
                 }
                 Output::CheckHealth(_) => self.schedule(who, 1, Pending::CheckHealth),
                 Output::ServeInventories(_) => {}

@@ -326,7 +326,8 @@ impl Site {
             });
             snapshot.add(target, reply);
         }
-        self.story.process(host, Input::AssetsRefreshed(refresh.clone().finish(&snapshot, &snapshot)));
+        self.story
+            .process(host, Input::AssetsRefreshed(Box::new(refresh.clone().finish(&snapshot, &snapshot))));
     }
 
     fn run_follow_up(&mut self, host: usize, follow_up: FollowUp) {
