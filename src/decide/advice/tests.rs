@@ -224,7 +224,7 @@ fn peers_going_silent_together_suggest_partition() {
 /// Nothing else warns after a removal by mistake, because META_007 is optional.
 #[test]
 fn alerts_after_a_removal_lead_to_rejoin() {
-    for steps in [super::store::for_unassigned_replicas(), super::store::for_lost_messages()] {
+    for steps in [store::for_unassigned_replicas(), store::for_lost_messages()] {
         let position = |words| steps.iter().position(|step| step.action.contains(words));
         let warning = position("metawatch explain rejoin").expect("a warning");
         assert!(position("add a server").is_none_or(|step| warning < step), "{steps:#?}");

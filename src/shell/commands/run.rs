@@ -32,8 +32,8 @@ pub(crate) struct RunArgs {
 #[derive(Debug, Default, Args)]
 pub(crate) struct WatcherFlags {
     /// Refresh the inventory of streams and consumers at least this often. With `off`, alerts do not say which
-    /// streams are affected, and nobody is paged for a stream's write errors, for streams that the servers
-    /// delete as orphans, or for a total loss that an application hides by creating a stream [default: 5m]
+    /// streams are affected, and nobody is paged for a stream's write errors, for deleted orphans, or for a
+    /// total loss that an application hides by creating a stream [default: 5m]
     #[arg(long, env = "METAWATCH_INVENTORY", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_name = "DURATION|off", value_parser = inventory_options)]
     inventory: Option<InventoryOptions>,
