@@ -75,8 +75,8 @@ pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
 
 fn keep_removed_server_stopped() -> Advice {
     instruct(
-        "if a server was removed by mistake, do not start it again, because it would delete the only copy of its \
-         R1 streams. Follow `metawatch explain rejoin`",
+        "if a server was removed by mistake, do not start it with its old store, because it would delete the only \
+         copy of its R1 streams. Follow `metawatch explain rejoin`",
     )
 }
 
