@@ -162,10 +162,11 @@ async def outage_trial(name: str, options: argparse.Namespace) -> bool:
     try:
         for server in ALL:
             await servers.start(server)
-            await asyncio.sleep(0.3)
         application = Application(await connect(servers, "app"), (), ())
         try:
-            await outage.run(Site(servers, application, deployments))
+            site = Site(servers, application, deployments)
+            await site.complete_new_group()
+            await outage.run(site)
         finally:
             await application.close()
     finally:

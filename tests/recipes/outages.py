@@ -14,7 +14,7 @@ from typing import Any
 
 import nats
 from application import Application
-from servers import Servers, until
+from servers import Failed, Servers, until
 
 ALL = ("s1", "s2", "s3")
 # The watcher logs a critical event as an error, and a resolution as information.
@@ -78,11 +78,33 @@ class Site:
         await asyncio.gather(*(self.servers.stop(name, signal.SIGKILL) for name in ALL))
         await asyncio.sleep(seconds)
 
-    async def boot(self, names: Iterable[str] = ALL, apart: float = 0.3) -> None:
-        """Servers of 2.10 that start at the same instant can form a group of two."""
+    async def boot(self, names: Iterable[str] = ALL, apart: float = 0) -> None:
         for name in names:
             await self.servers.start(name)
             await asyncio.sleep(apart)
+
+    async def boot_empty(self) -> None:
+        for name in ALL:
+            shutil.rmtree(self.servers.store(name))
+        await self.boot()
+
+    async def complete_new_group(self) -> None:
+        """A new group on 2.10 can leave a server out, and then has no room for an R3 stream."""
+
+        async def has_room() -> bool:
+            return bool(await self.application.ask("STREAM.CREATE.PROBE", {"name": "PROBE", "num_replicas": 3}))
+
+        async def is_complete() -> bool:
+            try:
+                await until("an R3 stream", has_room, 20)
+            except Failed:
+                await self.cut_power(0)
+                await self.boot_empty()
+                return False
+            return True
+
+        await until("a meta group of three", is_complete)
+        await self.application.insist("STREAM.DELETE.PROBE")
 
     async def declare(self, configs: list[dict[str, Any]]) -> None:
         await asyncio.gather(*(self.application.insist(f"STREAM.CREATE.{it['name']}", it) for it in configs))
@@ -119,10 +141,9 @@ async def lose_everything(recreated: int, site: Site) -> None:
     site.keep_publishing(configs)
     await site.watch()
     await site.cut_power(5)
-    for name in ALL:
-        shutil.rmtree(site.servers.store(name))
     async with site.late_watchers():
-        await site.boot()
+        await site.boot_empty()
+        await site.complete_new_group()
         await site.declare(configs[:recreated])
     await asyncio.sleep(SETTLED_AFTER)
 
