@@ -1,5 +1,10 @@
-# Runs two watchers, one active and one standby, for NATS servers that don't use the Helm chart or that run outside
-# this cluster. Set METAWATCH_SYSTEM below, and then run:
+# Runs two watchers, one active and one standby, for NATS servers with or without the Helm chart, in this cluster or
+# outside it. Choose it instead of the sidecars in nats-values.yaml if you want to be paged for lost streams. The
+# Kubernetes guide (docs/kubernetes.md) compares the two layouts, and has the steps for switching from sidecars.
+#
+# The state is in an emptyDir, so these watchers also miss lost streams if both are replaced together with the servers.
+#
+# Add the user `metawatch` to the servers, set METAWATCH_SYSTEM below, and then run:
 #   kubectl create secret generic metawatch --from-file=password
 #   kubectl apply --filename deployment.yaml
 apiVersion: apps/v1

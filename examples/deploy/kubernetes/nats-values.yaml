@@ -1,6 +1,10 @@
 # Values for the official NATS chart (nats/nats) that add a watcher sidecar to each pod and a user to the system
 # account. Tested with chart version 2.14.2.
 #
+# Sidecars miss lost streams if all NATS pods are replaced at once. To be paged for those, run deployment.yaml instead,
+# and delete `podTemplate` and everything below it from this file, which then adds only the user. The Kubernetes guide
+# (docs/kubernetes.md) compares the two layouts, and has the steps for removing sidecars that are already running.
+#
 # Always pass your own values too (--values yours.yaml or --reuse-values), or Helm resets the release to the chart's
 # defaults. Set METAWATCH_SYSTEM below, and create the Secret `metawatch` with a `password` that begins with a letter.
 #
@@ -77,7 +81,7 @@ metawatch:
   # Labels for the PodMonitor, which is created if the Prometheus Operator is installed.
   monitorLabels: {}
 
-# You don't need to change anything below. Helm replaces lists instead of merging them, so these templates append to
+# You don't need to edit the templates below. Helm replaces lists instead of merging them, so the templates append to
 # yours. The chart evaluates templates in key order, which puts `addMetawatch` before any templates in your lists.
 
 container:
@@ -137,6 +141,7 @@ config:
       patch: {{ append (.Values.config.patch | default list) (dict "op" "add" "path" "/accounts" "value" $accounts) | toJson }}
       {{- end }}
 
+# The rest of this file adds the sidecars and their PodMonitor. Delete it if you use deployment.yaml.
 podTemplate:
   addMetawatch:
     $tplYamlSpread: |
