@@ -67,6 +67,12 @@ impl OpenAlert {
         self.state == State::Firing && self.severity == Severity::Critical
     }
 
+    /// Whether the servers seem to be deleting orphans. That pages only after the next inventory, but a restart
+    /// before then can already delete the last copy of a stream.
+    fn reports_deleted_orphans(&self) -> bool {
+        self.check == code::META_109 && self.explanation.caution.is_some()
+    }
+
     pub(crate) fn is_planned_stop(&self) -> bool {
         let is_stop = self.explanation.cause.as_ref().is_some_and(|cause| cause.kind == CauseKind::Stopping);
         self.check == code::META_001 && self.state == State::Firing && is_stop
@@ -108,10 +114,12 @@ pub(crate) fn forbidding<'a>(
     // SERVER_008 never blocks a stop: it reports a restart that has already finished, and a rolling restart
     // raises it for every server.
     let counts = |alert: &&OpenAlert| {
-        alert.is_critical() && alert.group == group.key.as_str() && alert.check != code::SERVER_008
+        (alert.is_critical() || alert.reports_deleted_orphans())
+            && alert.group == group.key.as_str()
+            && alert.check != code::SERVER_008
     };
-    let critical = || alerts.iter().filter(counts);
-    let is_a_repair = critical().any(|alert| !alert.peers().is_disjoint(stopping));
+    let serious = || alerts.iter().filter(counts);
+    let is_a_repair = serious().any(|alert| !alert.peers().is_disjoint(stopping));
     // An alert about a silent peer need not block the stop, because the quorum counts already exclude that
     // peer.
     let is_counted_on = |id: &PeerId| {
@@ -133,7 +141,7 @@ pub(crate) fn forbidding<'a>(
             Some(_) => peers.iter().any(is_counted_on),
         }
     };
-    critical().filter(forbids).collect()
+    serious().filter(forbids).collect()
 }
 
 #[cfg(test)]

@@ -235,10 +235,10 @@ fn refusal_reasons(decision: &GateDecision) -> Vec<String> {
         with_quorum(true).map(|assets| assets + " could elect a leader that is missing messages"),
         with_quorum(false).map(|assets| assets + " would be unable to elect a leader"),
         losses(&decision.blocking, "would"),
-        decision
-            .alerts
-            .first()
-            .map(|alert| format!("a critical alert is open ({})", printable(&alert.check))),
+        decision.alerts.first().map(|alert| {
+            let what = if alert.is_critical() { "a critical alert" } else { "a warning against restarts" };
+            format!("{what} is open ({})", printable(&alert.check))
+        }),
     ];
     reasons.into_iter().flatten().collect()
 }

@@ -17,7 +17,10 @@ pub(super) fn report(stop: &StopRequest, group: &Name, decision: &GateDecision) 
         because => because.join(", "),
     });
     let broken_routes = decision.broken_routes.iter().map(BrokenRoute::description);
-    let alerts = decision.alerts.iter().map(|alert| format!("{} is critical", alert.check));
+    let alerts = decision.alerts.iter().map(|alert| {
+        let why = if alert.is_critical() { "is critical" } else { "warns against restarts" };
+        format!("{} {why}", alert.check)
+    });
     let why = |AssetQuorum { asset, quorum, loses_messages, .. }: &AssetQuorum| match &quorum.because[..] {
         [] if *loses_messages && asset.consumer.is_some() => "it would lose its position".to_owned(),
         [] if *loses_messages => "it would lose its messages".to_owned(),

@@ -62,7 +62,7 @@ pub(crate) enum GateRequest<'a> {
     Sample(&'a mut AssetSnapshot, &'a [TargetServer], SampleScope),
     /// Find out why a server doesn't list a stream. The flag is whether the stream is replicated.
     Explain(&'a mut AssetSnapshot, Vec<(TargetServer, AssetKey, bool)>),
-    /// Request the critical alerts of a running watcher.
+    /// Request the open alerts of a running watcher.
     Watcher(&'a mut WatcherResponse),
     /// Publish `PING.STATSZ` with each of these payloads and no reply subject, which triggers server
     /// heartbeats.

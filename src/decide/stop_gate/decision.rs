@@ -30,7 +30,7 @@ pub(crate) struct GateDecision {
     /// The pairs of remaining servers that cannot reach each other.
     #[serde(rename = "cut")]
     pub(crate) broken_routes: Vec<BrokenRoute>,
-    /// A running watcher's critical alerts that block the stop.
+    /// A running watcher's alerts that block the stop.
     pub(crate) alerts: Vec<OpenAlert>,
     /// The streams and consumers that block the stop.
     pub(crate) blocking: Vec<AssetQuorum>,
@@ -132,7 +132,7 @@ pub(crate) enum EvidenceKind {
     Voters,
     /// Whether a server reports that it cannot write.
     WriteErrors,
-    /// The critical alerts of a running watcher.
+    /// The alerts of a running watcher.
     Watcher,
 }
 

@@ -17,7 +17,7 @@ use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::gate_reports::GateReport;
 use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
 
-/// The outcome of the request for a watcher's critical alerts.
+/// The outcome of the request for a watcher's open alerts.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum WatcherResponse {
     Received {

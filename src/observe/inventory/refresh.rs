@@ -257,7 +257,7 @@ impl<'a> InventoryBuilder<'a> {
             gone: Vec::new(),
             awaits_streams: false,
             survivors: continuity.survivors,
-            orphans: OrphanSearch::new(orphans.cloned(), continuity.seen_ns.max(*taken_ns), refresh.size()),
+            orphans: OrphanSearch::new(orphans.cloned(), continuity.seen_ns.max(*taken_ns)),
             loss: MessageLoss { found_ns: now_ns, ..MessageLoss::default() },
             in_doubt: BTreeSet::new(),
             youngest_empty: None,

@@ -10,11 +10,12 @@ use crate::decide::alert::{Alert, State};
 use crate::decide::check::{self, Subject, Verdict};
 use crate::decide::open_alert::{AlertExplanation, OpenAlert};
 use crate::present::assessment::{AssessedFinding, Assessment, reasons};
+use crate::publish::event::LIST_MAX;
 use crate::publish::event::heartbeat::ActiveIncident;
 
 /// Returns an alert's current summary, cause and advice. They are empty if the latest poll has no finding for
 /// the alert.
-pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplanation {
+fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplanation {
     let Some((group, assessed)) = assessment.of_alert(alert) else { return AlertExplanation::default() };
     let FindingReport { summary, cause, advice, .. } =
         FindingReport::new(assessed, group, group.impact(), assessment);
@@ -34,6 +35,13 @@ pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplan
     }
 }
 
+/// Returns the explanation that the reply on `<prefix>.alerts` has for the alert at `rank`. To keep the reply
+/// small, only the worst alerts have one, and META_109, because `ok-to-stop` decides by its caution.
+pub(crate) fn explain_in_reply(assessment: &Assessment<'_>, rank: usize, alert: &Alert) -> AlertExplanation {
+    let is_explained = rank < LIST_MAX || alert.identity.check == code::META_109;
+    if is_explained { explain(assessment, alert) } else { AlertExplanation::default() }
+}
+
 /// Returns the open alerts, worst first, in the form that a watcher sends to commands such as `check`.
 pub(crate) fn all(assessment: &Assessment<'_>) -> impl Iterator<Item = OpenAlert> {
     assessment.incidents.iter().map(|alert| {
@@ -42,11 +50,6 @@ pub(crate) fn all(assessment: &Assessment<'_>) -> impl Iterator<Item = OpenAlert
         let explanation = explain(assessment, alert);
         OpenAlert { check, group, peer, name, state, severity, since, incident, seq, explanation }
     })
-}
-
-/// Returns only the critical open alerts.
-pub(crate) fn critical(assessment: &Assessment<'_>) -> Vec<OpenAlert> {
-    all(assessment).take_while(OpenAlert::is_critical).collect()
 }
 
 impl CheckReport {

@@ -128,7 +128,9 @@ impl System {
     }
 
     fn alerts(&self) -> Vec<OpenAlert> {
-        serde_json::from_value(json!(open_alerts::critical(&self.watcher.assessment()))).unwrap()
+        let critical: Vec<_> =
+            open_alerts::all(&self.watcher.assessment()).filter(OpenAlert::is_critical).collect();
+        serde_json::from_value(json!(critical)).unwrap()
     }
 }
 

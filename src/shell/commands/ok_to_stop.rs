@@ -29,7 +29,8 @@ Exit codes:
      group and for every stream and durable consumer with three or more
      replicas. Those peers are not missing any data that a stopping server holds
   2  not OK to stop: one of these conditions is not met, or a running watcher
-     has a critical alert about another server in the same meta group
+     has a critical alert about another server in the same meta group,
+     or warns that the servers have deleted streams
   3  cannot tell
 
 The output lists anything that could not be checked. An OK for --any does not
@@ -64,7 +65,7 @@ pub(crate) struct StopArgs {
     /// The meta group to check, if servers in several domains share a name
     #[arg(long, value_name = "DOMAIN")]
     group: Option<String>,
-    /// The --prefix of a running watcher, whose critical alerts are taken into account
+    /// The --prefix of a running watcher, whose alerts are taken into account
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
     #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
     prefix: String,

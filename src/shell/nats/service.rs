@@ -32,10 +32,10 @@ use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
 use crate::present::report::CheckReport;
 use crate::present::report::Report;
-use crate::present::report::open_alerts::explain;
+use crate::present::report::open_alerts::explain_in_reply;
 use crate::present::report::table::{self, Shown};
 use crate::publish::event::heartbeat::{ActiveIncident, Status, worst_first};
-use crate::publish::event::{Extended, LIST_MAX, Monitor};
+use crate::publish::event::{Extended, Monitor};
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{LinkEvent, Operation};
 use micro::{Endpoint, MicroService, PendingRequest, QUEUE, Response, ServiceError, Verb};
@@ -525,11 +525,7 @@ fn overview<'a>(result: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a>
     let alerts = worst_first(alerts);
     let listed = |(index, alert)| Extended {
         base: ActiveIncident::of(alert),
-        extra_fields: if index < LIST_MAX {
-            explain(&assessment, alert)
-        } else {
-            AlertExplanation::default()
-        },
+        extra_fields: explain_in_reply(&assessment, index, alert),
     };
     AlertsReply {
         v: 1,

@@ -37,9 +37,6 @@ pub(crate) struct OrphanSearch {
     /// Whether a server has loaded one of the `orphaned` streams since the last refresh.
     has_new_orphan: bool,
     created_later: BTreeSet<AssetKey>,
-    /// The peers that have a Raft node of a `running` stream, and the size of the meta group.
-    with_log: BTreeSet<PeerId>,
-    peers: usize,
 }
 
 fn entry(key: &AssetKey) -> (Arc<str>, Arc<str>) {
@@ -48,11 +45,10 @@ fn entry(key: &AssetKey) -> (Arc<str>, Arc<str>) {
 
 impl OrphanSearch {
     /// `last_seen_ns` is when the servers of the last inventory were last seen.
-    pub(crate) fn new(before: Option<Orphans>, last_seen_ns: i64, peers: usize) -> Self {
+    pub(crate) fn new(before: Option<Orphans>, last_seen_ns: i64) -> Self {
         Self {
             restart_ns: before.as_ref().map_or(last_seen_ns, |it| it.restart_ns),
             before,
-            peers,
             ..Self::default()
         }
     }
@@ -66,20 +62,18 @@ impl OrphanSearch {
             self.created_later.insert(stream.key.clone());
         } else if stream.configured > 1 && has_quorum {
             self.running.insert(stream.key.clone());
-            self.with_log.extend(nodes());
         } else if stream.configured > 1 && without_node().next().is_some() {
             self.orphaned.insert(stream.key.clone());
             self.has_new_orphan |= without_node().any(may_lack_log);
         }
     }
 
-    /// Whether a supposed orphan has its Raft nodes back, or a quorum of the peers runs other old streams. Fewer
-    /// peers may be the only ones that still have the log.
+    /// Whether a supposed orphan has its Raft nodes back. Other streams prove nothing, because a new one can look
+    /// old: the time of the restart is only an estimate, by the watcher's clock.
     pub(crate) fn has_log_survived(&self) -> bool {
-        self.before.as_ref().is_some_and(|before| {
-            self.with_log.len() >= quorum(self.peers)
-                || self.running.iter().any(|key| before.streams.contains(&entry(key)))
-        })
+        self.before
+            .as_ref()
+            .is_some_and(|before| self.running.iter().any(|key| before.streams.contains(&entry(key))))
     }
 
     /// Turns a loss since the restart into an ordinary one, if the log has survived.

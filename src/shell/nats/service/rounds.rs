@@ -167,14 +167,14 @@ impl Worker {
         }
     }
 
-    /// Waits for a new poll, and returns this watcher's critical alerts for `ok-to-stop`. An earlier poll
+    /// Waits for a new poll, and returns this watcher's open alerts for `ok-to-stop`. An earlier poll
     /// would miss failures that happened while the streams were being listed.
     async fn own_alerts(&self) -> WatcherResponse {
         let asked = self.clock.now();
         let Some((result, table)) = self.epoch_after(asked, false).await else {
             return WatcherResponse::Silent;
         };
-        let alerts = open_alerts::critical(&Assessment::new(&result, &table));
+        let alerts = open_alerts::all(&Assessment::new(&result, &table)).collect();
         let report = WatcherReport {
             alerts,
             groups: KnownGroup::all_of(&result.step.view),

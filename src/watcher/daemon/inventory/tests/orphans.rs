@@ -1,7 +1,13 @@
 //! Tests that META_109 reports the streams that the servers delete after they have lost their meta log.
 
 use super::*;
+use crate::decide::stop_gate::{GateRequest, StopRequest, WatcherResponse, fixture};
+use crate::decide::watcher_report::WatcherReport;
 use crate::observe::inventory::InventoryRefresh;
+use crate::pipeline::EpochResult;
+use crate::present::assessment::Assessment;
+use crate::present::report::open_alerts;
+use crate::tools::stop_report::StopReport;
 
 const ALL: [&str; 4] = ["A", "B", "ON1", "ON3"];
 const WARNING_THEN_PAGE: [&str; 2] = ["firing warning", "firing critical"];
@@ -101,10 +107,10 @@ fn delete_beside_a_running_stream(size: u8, kept: &[u8]) -> Vec<String> {
     severities(&watcher.run(10))
 }
 
-/// The leftovers of deleted streams can outnumber the streams that run from the start.
+/// This page is false if the leftovers of deleted streams merely outnumber the streams that run from the start.
 #[test]
-fn stream_that_runs_from_the_start_rules_out_a_page() {
-    assert_eq!(delete_beside_a_running_stream(3, &[1, 2, 3]), ["firing warning"]);
+fn stream_that_runs_from_the_start_does_not_rule_out_a_page() {
+    assert_eq!(delete_beside_a_running_stream(3, &[1, 2, 3]), WARNING_THEN_PAGE);
 }
 
 #[test]
@@ -173,6 +179,102 @@ fn orphans_of_a_quickly_undone_reload_page() {
     watcher.cluster.assets.clear();
     assert_eq!(severities(&watcher.run(10)), WARNING_THEN_PAGE);
     assert_eq!(lost(&watcher), ["A", "ON1"]);
+}
+
+/// Returns a watcher that has seen a reload disable JetStream on all servers.
+fn after_bad_reload() -> Watcher {
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[("A", &[1, 2, 3]), ("ON1", &[1])]));
+    watcher.run(3);
+    watcher.cluster.disabled = [1, 2, 3].into();
+    watcher.run(10);
+    watcher
+}
+
+/// The servers keep their IDs, so the restart seems to be as late as the first poll after the second reload.
+#[test]
+fn new_stream_that_looks_old_does_not_hide_orphans() {
+    for (paused, clock_ahead) in [(2, 0), (0, 2)] {
+        let mut watcher = after_bad_reload();
+        let cluster = &mut watcher.cluster;
+        cluster.disabled.clear();
+        (1..=3).for_each(|server| stop_raft_node(cluster, server, "A"));
+        cluster.assets.insert("NEW".into(), vec![1, 2, 3]);
+        cluster.change_all("NEW", "/created", cluster.ago(clock_ahead));
+        cluster.now = cluster.now.plus(Duration::from_secs(paused));
+        watcher.run(30);
+        watcher.cluster.assets.retain(|name, _| name == "NEW");
+        assert_eq!(severities(&watcher.run(10)), WARNING_THEN_PAGE);
+        assert_eq!(lost(&watcher), ["A", "ON1"]);
+    }
+}
+
+fn poll(watcher: &mut Watcher) -> EpochResult {
+    let gathered = watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
+    watcher.pipeline.run_epoch(&gathered)
+}
+
+/// Returns the summary of `ok-to-stop --any` on healthy servers, and the reasons that it reports for META_110.
+fn ask_ok_to_stop(watcher: &mut Watcher) -> (String, Vec<String>) {
+    let result = poll(watcher);
+    let alerts: Vec<_> =
+        open_alerts::all(&Assessment::new(&result, watcher.pipeline.alert_table())).collect();
+    let report: WatcherReport = serde_json::from_value(json!({"alerts": alerts})).unwrap();
+    let stop = StopRequest { any: true, ..StopRequest::default() };
+    let evidence = fixture::gather(&mut FakeCluster::new(3, &[]), &stop, |cluster, request| {
+        if let GateRequest::Watcher(response) = request {
+            *response = WatcherResponse::Received { report: report.clone(), asked: cluster.now };
+        } else {
+            fixture::answer(cluster, request);
+        }
+    });
+    let summary =
+        json!(StopReport::new(&stop, &evidence.decision(&stop)))["summary"].as_str().unwrap().to_owned();
+    (summary, evidence.reports(&stop).remove(0).reasons)
+}
+
+#[test]
+fn ok_to_stop_refuses_from_the_first_warning_about_orphans() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    assert_eq!(severities(&delete_early(&mut watcher)), ["firing warning"]);
+    let (summary, reasons) = ask_ok_to_stop(&mut watcher);
+    assert_eq!(summary, "NOT OK to stop any of s1, s2, s3: a warning against restarts is open (META_109)");
+    assert_eq!(reasons, ["META_109 warns against restarts"]);
+
+    assert_eq!(severities(&watcher.run(2)), ["firing critical"]);
+    let (summary, reasons) = ask_ok_to_stop(&mut watcher);
+    assert_eq!(summary, "NOT OK to stop any of s1, s2, s3: a critical alert is open (META_109)");
+    assert_eq!(reasons, ["META_109 is critical"]);
+}
+
+#[test]
+fn ok_to_stop_allows_a_stop_once_the_caution_is_withdrawn() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    delete_early(&mut watcher);
+    watcher.cluster.changes.clear();
+    assert_eq!(severities(&watcher.run(5)), ["firing warning"]);
+    assert_eq!(ask_ok_to_stop(&mut watcher).0, "OK to stop any one server");
+}
+
+/// The alerts about a few lost leaf sites can outrank the warning.
+#[test]
+fn caution_reaches_ok_to_stop_behind_many_other_alerts() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    delete_early(&mut watcher);
+    let result = poll(&mut watcher);
+    let table = watcher.pipeline.alert_table();
+    let alert = table.active().find(|alert| alert.identity.check == "META_109").unwrap();
+    let explanation = open_alerts::explain_in_reply(&Assessment::new(&result, table), 100, alert);
+    assert_eq!(json!(explanation)["caution"], "restart_or_reload");
+}
+
+#[test]
+fn warning_about_other_lost_messages_does_not_block_ok_to_stop() {
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[("ON1", &[1])]));
+    watcher.run(3);
+    watcher.cluster.restarts.push(1);
+    watcher.cluster.store(1, "ON1", [0, 0, 0]);
+    assert_eq!(severities(&watcher.run(10)), ["firing warning"]);
+    assert_eq!(ask_ok_to_stop(&mut watcher).0, "OK to stop any one server");
 }
 
 /// The streams of the only peer never get Raft nodes, whatever their replica count.
