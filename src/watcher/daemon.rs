@@ -142,6 +142,9 @@ pub struct Daemon {
     loss_counters: LossCounters,
     /// Whether the alerts or the outbox may have changed since the replicated state was last updated.
     changed: bool,
+    /// Whether the inventories changed while this watcher wasn't active. It saves them if it takes over before
+    /// the active watcher has sent newer ones.
+    is_inventory_unsaved: bool,
     /// The polling connection's `max_payload`, in bytes, which limits messages to other watchers.
     peer_limit: usize,
     /// Whether this watcher subscribes to the subjects of all other watchers, or only to the broadcast
@@ -198,6 +201,7 @@ impl Daemon {
             status: None,
             loss_counters: LossCounters::default(),
             changed: false,
+            is_inventory_unsaved: false,
             peer_limit,
             subscribes_to_all: false,
             farewell_sent: false,

@@ -147,8 +147,10 @@ impl InventoryKeeper {
                 match (finding.verdict, peer.answer) {
                     (Verdict::Fault, Answer::Member) => drop(self.cut_off.insert((key.clone(), peer.id))),
                     // A server that disables JetStream can lose its meta log at once. A reload may bring it
-                    // back with the same ID before it counts as offline (measured on 2.15.4).
-                    (Verdict::Fault, _) | (_, Answer::Disabled) => host.run = None,
+                    // back with the same ID before it counts as offline (measured on 2.15.4). A watcher that
+                    // starts after that reload can only learn of it from the saved inventory.
+                    (_, Answer::Disabled) => self.changed |= host.run.take().is_some(),
+                    (Verdict::Fault, _) => host.run = None,
                     // The streams that the peer listed while it was cut off from the leader are outdated, so
                     // list them again.
                     (Verdict::Clear, _) if self.cut_off.remove(&(key.clone(), peer.id)) => {

@@ -20,14 +20,18 @@ impl Daemon {
     fn exchange_inventories(&mut self, now: Stamp) -> Option<Inventories> {
         if let Some(arrived) = self.take_aux_state(AuxState::Inventory) {
             self.pipeline.keeper().adopt(arrived, now);
+            self.is_inventory_unsaved = false;
             return Some(self.pipeline.keeper().inventories().clone());
         }
-        let keeper = self.pipeline.keeper();
-        let changed = keeper.take_changed().then(|| keeper.inventories().clone())?;
-        if self.is_active(now) {
-            self.keep_aux_state(AuxState::Inventory, &changed);
+        let has_changed = self.pipeline.keeper().take_changed();
+        self.is_inventory_unsaved |= has_changed;
+        let must_save = self.is_inventory_unsaved && self.is_active(now);
+        let inventories = (has_changed || must_save).then(|| self.pipeline.keeper().inventories().clone())?;
+        if must_save {
+            self.is_inventory_unsaved = false;
+            self.keep_aux_state(AuxState::Inventory, &inventories);
         }
-        Some(changed)
+        Some(inventories)
     }
 
     fn due_refresh(&mut self, now: Stamp) -> Option<InventoryRefresh> {

@@ -1,7 +1,9 @@
 //! Hand-written outage scenarios. Several run a second time with sabotaged watchers, to prove that the checks
 //! in `promises` can fail.
 
-use super::{GRACE, Trial};
+use super::{GRACE, SERVERS, Trial};
+use crate::observe::inventory::Inventories;
+use crate::simulation::model::ReplyMode;
 use crate::watcher::daemon::AuxState;
 
 impl Trial {
@@ -91,6 +93,28 @@ fn impact_is_restored_from_inventory_file() {
             trial
         },
     );
+}
+
+/// The servers keep their IDs across a reload, so only the saved inventory tells a restarted watcher that they may
+/// have lost their meta log. A standby or a reserve can be the first to see that, before it takes over.
+#[test]
+fn disabled_jetstream_is_saved_by_every_watcher() {
+    for (watchers, takes_over) in [(1, false), (5, false), (2, true), (5, true)] {
+        let mut trial = Trial::new(3, watchers);
+        trial.pass(10_000);
+        if takes_over {
+            trial.kill_active();
+        }
+        trial.story.world.groups[0].servers.iter_mut().for_each(|it| it.reply_mode = ReplyMode::Disabled);
+        trial.pass(12_000);
+        for node in trial.story.nodes.iter().filter(|node| node.running) {
+            let file = node.files.contents[&AuxState::Inventory].as_ref().unwrap();
+            let saved: Inventories = serde_json::from_str(file.get()).unwrap();
+            let hosts = saved.values().flat_map(|inventory| inventory.hosts.values());
+            let have_left: Vec<bool> = hosts.map(|host| host.run.is_none()).collect();
+            assert_eq!(have_left, [true; SERVERS], "{} of {watchers}, takeover: {takes_over}", node.name);
+        }
+    }
 }
 
 #[test]
