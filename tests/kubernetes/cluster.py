@@ -1,12 +1,15 @@
 """One NATS cluster in a namespace and on nodes of its own, with an application that writes."""
 
 import asyncio
+import base64
 import contextlib
 import functools
 import itertools
 import json
 import os
 import pathlib
+import re
+import signal
 import time
 
 import nats
@@ -20,6 +23,8 @@ SERVERS = ["nats-0", "nats-1", "nats-2"]
 STREAMS = {"FILE": "file", "MEMORY": "memory"}
 # The application writes five of these a second to each stream. A slow route carries a quarter of that.
 MESSAGE_BYTES, SLOW_BYTES = 4_000, 10_000
+# An election takes up to 9 s. A stream that takes no write for longer has no quorum in sync.
+GAP_MAX = 10
 
 
 class Site:
@@ -33,6 +38,7 @@ class Site:
         self.processes, self.sidecars, self.proxies, self.writers = {}, {}, [], []
         self.crashing, self.cut_off, self.slow = set(), set(), set()
         self.acks = {stream: {} for stream in STREAMS}
+        self.chart_accounts = self.reloader = None
 
     def note(self, text):
         with (self.folder / "story.log").open("a") as file:
@@ -56,14 +62,47 @@ class Site:
                 "name": "nats", "listen": f"{host}:6222", "advertise": f"{host}:1", "no_advertise": True,
                 "routes": routes,
             },
-            "accounts": {
+            "accounts": self.chart_accounts or {
                 "SYS": {"users": [{"user": "metawatch", "password": "metawatch", "permissions": self.permissions}]},
                 "APP": {"jetstream": True, "users": [{"user": "app", "password": "app"}]},
             },
             "system_account": "SYS",
         }
-        (self.folder / f"{server}.conf").write_text(json.dumps(config, indent=1))
+        # The server expands a variable only outside quotes.
+        (self.folder / f"{server}.conf").write_text(re.sub(r'"(\$\w+)"', r"\1", json.dumps(config, indent=1)))
         return [os.environ["NATS_SERVER"], "--config", self.folder / f"{server}.conf"]
+
+    async def follow_chart_accounts(self):
+        """From now on, the servers have only the users in the chart's ConfigMap, and reload when those change."""
+
+        async def reload():
+            _, config_map = await self.plane.api("GET", f"/api/v1/namespaces/{self.name}/configmaps/nats-config")
+            accounts = json.loads(re.sub(r": (\$\w+)", r': "\1"', config_map["data"]["nats.conf"]))["accounts"]
+            if accounts != self.chart_accounts:
+                self.note("the servers reload their accounts")
+                self.chart_accounts = accounts
+                for server in SERVERS:
+                    self.server_command(server)
+                    if self.processes[server].returncode is None:
+                        self.processes[server].send_signal(signal.SIGHUP)
+
+        async def keep_reloading():
+            while True:
+                await asyncio.sleep(1)
+                await reload()
+
+        await reload()
+        self.reloader = asyncio.create_task(keep_reloading())
+
+    async def secret_variables(self, container):
+        """Returns the variables that a container takes from Secrets, except those whose Secret doesn't exist."""
+        found = {}
+        for variable in container.get("env", []):
+            if source := variable.get("valueFrom", {}).get("secretKeyRef"):
+                status, secret = await self.plane.api("GET", f"/api/v1/namespaces/{self.name}/secrets/{source['name']}")
+                if status == 200:
+                    found[variable["name"]] = base64.b64decode(secret["data"][source["key"]]).decode()
+        return found
 
     async def route(self, source, target, reader, writer):
         async def carry(reader, writer, receiver):
@@ -119,8 +158,8 @@ class Site:
 
     async def __aexit__(self, *_):
         self.crashing |= {*SERVERS, *self.processes}
-        for writer in self.writers:
-            writer.cancel()
+        for task in filter(None, (*self.writers, self.reloader)):
+            task.cancel()
         for client in (self.client, *self.idle):
             await client.close()
         for process in self.processes.values():

@@ -14,8 +14,9 @@ import time
 import traceback
 
 import nats
-from cluster import SERVERS, Site
+from cluster import CHART, GAP_MAX, SERVERS, Site
 from kubelet import Kubelet, is_ready
+from layouts import add_and_remove_only_the_user, switch_to_the_deployment
 from plane import Plane, until
 from policy import Policy
 from restore import copy_a_stopped_store, restore_a_store
@@ -24,8 +25,7 @@ from total_loss import lose_streams_behind_the_service, lose_streams_beside_side
 FAULTS = ("cut off", "lagging", "crashing")
 # A fault begins this long before the rollout or the drain, and ends this long after their start.
 LEAD, LASTS = 15, 45
-# An election takes up to 9 s. A stream that takes no write for longer has no quorum in sync.
-GAP_MAX = 10
+NEED_CHART = (switch_to_the_deployment, add_and_remove_only_the_user)
 
 
 async def stays(what, condition, seconds=15):
@@ -178,6 +178,9 @@ async def everything(kubelet, options):
     async def attempt(name, work, *arguments):
         if not re.search(options.only, name):
             return True
+        if work in NEED_CHART and not CHART:
+            print(f"{name} skipped, because METAWATCH_NATS_CHART names no chart", flush=True)
+            return True
         try:
             async with room, Site(kubelet, name) as site:
                 result = await work(site, *arguments)
@@ -200,6 +203,7 @@ async def everything(kubelet, options):
         copy_a_stopped_store,
         lose_streams_behind_the_service,
         lose_streams_beside_sidecars,
+        *NEED_CHART,
     )
     attempts = [attempt(promise.__name__.replace("_", "-"), promise) for promise in promises]
     faults = [FAULTS[number % len(FAULTS)] for number in range(options.rounds)] + [None] * (options.rounds // 3)

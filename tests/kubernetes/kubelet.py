@@ -79,9 +79,10 @@ class Pod:
         while True:
             await self.report(False)
             if self.name not in self.site.crashing:
+                variables = self.variables(self.container) | await self.site.secret_variables(self.container)
                 server = self.is_server and self.site.server_command(self.name)
                 words = server or self.container.get("command") or [os.environ["METAWATCH"], *self.container["args"]]
-                self.process = await spawn(words, self.log, self.variables(self.container))
+                self.process = await spawn(words, self.log, variables)
                 self.site.processes[self.name] = self.process
                 probing = asyncio.create_task(self.probe())
                 try:
@@ -99,7 +100,7 @@ class Pod:
             if self.is_server:
                 value = value.replace("//127.0.0.1:", f"//{self.site.host(self.name)}:")
             own[name] = value.replace("/etc/metawatch", str(self.site.folder))
-        unshared = {"METAWATCH_STATE": "none", "METAWATCH_LISTEN": "127.0.0.1:0"}
+        unshared = {"METAWATCH_STATE": "none", "METAWATCH_FORWARD_STATE": "none", "METAWATCH_LISTEN": "127.0.0.1:0"}
         return {name: unshared.get(name, value) for name, value in own.items()}
 
     async def probe(self):

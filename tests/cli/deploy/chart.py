@@ -60,9 +60,9 @@ REFUSED = {
 }
 
 
-def helm(own, *files, system="prod-east"):
+def helm(own, *files, system="prod-east", flags=()):
     command = ["helm", "template", "nats", CHART, "--is-upgrade", "--api-versions", "monitoring.coreos.com/v1"]
-    command += [f"--values={file}" for file in files]
+    command += [*(f"--values={file}" for file in files), *flags]
     command += [f"--set=metawatch.env.METAWATCH_SYSTEM={system}"] if system else []
     return subprocess.run(command, input=json.dumps(own), capture_output=True, text=True, check=False)
 
@@ -98,6 +98,21 @@ for number, (name, own) in enumerate(ACCEPTED.items()):
     assert pod["containers"][0]["env"].pop()["name"] == "METAWATCH_PASSWORD", name
     del pod["volumes"][-2:], after["PodMonitor", "nats-metawatch"]
     assert after == before, name
+
+# The guide's two ways to do without sidecars, a flag and a shorter file, must leave only the user and its password.
+guide = (pathlib.Path(__file__).parents[3] / "docs/kubernetes.md").read_text()
+switch = re.search(r"--set podTemplate\S+", guide)[0].split()
+with tempfile.NamedTemporaryFile("w", suffix=".yaml") as shorter:
+    shorter.write(pathlib.Path(VALUES).read_text().split("\npodTemplate:")[0])
+    shorter.flush()
+    own = ACCEPTED["lists of its own"]
+    before, after = objects(helm(own, "-")), objects(helm(own, shorter.name, "-", system=None))
+assert objects(helm(own, VALUES, "-", flags=switch)) == after
+assert [user["user"] for user in take_config(after)["accounts"]["$SYS"]["users"]] == ["metawatch"]
+server = after["StatefulSet", "nats"]["spec"]["template"]["spec"]["containers"][0]
+assert server["env"].pop()["name"] == "METAWATCH_PASSWORD"
+del before["ConfigMap", "nats-config"]
+assert after == before
 
 for variables in ({"METAWATCH_SERVER": "tls://nats.example:4222"}, {"METAWATCH_TLSCA": "/etc/metawatch/ca.crt"}):
     pod = objects(helm(with_tls(**variables), VALUES, "-"))["StatefulSet", "nats"]["spec"]["template"]["spec"]

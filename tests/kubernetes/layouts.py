@@ -1,0 +1,185 @@
+"""The guide's commands for the two layouts, on servers that have only the users that the chart renders."""
+
+import asyncio
+import contextlib
+import json
+import os
+import pathlib
+import re
+import time
+from datetime import UTC, datetime
+
+from aiohttp import web
+from cluster import CHART, GAP_MAX, SERVERS
+from plane import free_port, until
+from total_loss import expect_heartbeat, replace_all_pods, start_and_create_a_stream
+
+GUIDE = pathlib.Path(__file__).parents[2] / "docs/kubernetes.md"
+ACCOUNTS = {"SYS": {}, "APP": {"jetstream": True, "users": [{"user": "app", "password": "app"}]}}
+TOOLS = """
+namespace=$1 program=$2
+cd "$3" || exit
+kubectl() { command kubectl --namespace "$namespace" "$@"; }
+helm() { command helm --namespace "$namespace" "$@"; }
+metawatch() { "$program" "$@"; }
+"""
+
+
+async def follow_guide(site, heading, edit=lambda text: text):
+    """Runs the commands of a section. Each file that they create gets the system name, and is passed to `edit`."""
+    section = GUIDE.read_text().split(f"# {heading}\n")[1].split("\n#")[0]
+    commands = "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)).splitlines()
+    assert commands, heading
+    for command in commands:
+        site.note(command)
+        script = TOOLS + command.replace("nats/nats --version VERSION", CHART)
+        # `kubectl rollout status` would wait for ever if the guard blocked the rollout.
+        async with asyncio.timeout(600):
+            await site.plane.run("bash", "-c", script, "bash", site.name, os.environ["METAWATCH"], site.folder)
+        if created := re.search(r"> (\S+)$", command):
+            file = site.folder / created[1]
+            text = file.read_text().replace("<a unique name>", site.name)
+            file.write_text(edit(text.replace('METAWATCH_SYSTEM: ""', f"METAWATCH_SYSTEM: {site.name}")))
+
+
+def without_sidecars(values):
+    return values[: values.index("\npodTemplate:")]
+
+
+async def begin_without_the_user(site):
+    """Returns a file with the release's own values, which have only the application's user."""
+    accounts = {"config": {"merge": {"accounts": ACCOUNTS, "system_account": "SYS"}}}
+    await site.helm("upgrade", "--reuse-values", "--values", "-", text=json.dumps(accounts))
+    await site.follow_chart_accounts()
+    await until("servers without the user", lambda: accepted_by(site, 0))
+    await site.kubectl("create", "secret", "generic", "metawatch", "--from-literal=password=metawatch")
+    own = site.folder / "own-values.yaml"
+    own.write_text(await ask_helm(site, "values", "--output=yaml"))
+    return own
+
+
+async def ask_helm(site, what, *words):
+    return await site.plane.run("helm", "get", what, "nats", "--namespace", site.name, *words)
+
+
+async def accepted_by(site, expected):
+    """Returns whether that many servers accept the `metawatch` user."""
+    accepted = 0
+    for server in SERVERS:
+        reader, writer = await asyncio.open_connection(site.host(server), 4222)
+        with contextlib.closing(writer):
+            await reader.readline()
+            writer.write(b'CONNECT {"user":"metawatch","pass":"metawatch","verbose":true}\r\n')
+            accepted += await reader.readline() == b"+OK\r\n"
+    return accepted == expected
+
+
+def rejections(site):
+    return sum((site.folder / f"{server}.log").read_text().count("authentication error") for server in SERVERS)
+
+
+def sidecars(site):
+    return sum(it["name"] == "metawatch" for pod in site.pods().values() for it in pod["spec"]["containers"])
+
+
+async def expect_watchers(site, count):
+    await expect_heartbeat(site, f"{count} watchers", lambda it: it["watchers"] == count and it["status"] == "ok")
+
+
+async def past_incidents(site):
+    user = f"--server={site.urls[1]}", "--user=metawatch", "--password=metawatch", "--inbox-prefix=_METAWATCH"
+    history = await site.plane.run(os.environ["METAWATCH"], "history", "--format=json", *user)
+    return set(re.findall(r'"incident": ?"(\w+)"', history))
+
+
+@contextlib.asynccontextmanager
+async def forwarders(site):
+    """Runs forward.yaml with a mock Alertmanager, and yields the names of the critical alerts that have fired there."""
+    pages, port, application = [], free_port(), web.Application()
+
+    async def receive(request):
+        alerts = await request.json()
+        site.note(f"Alertmanager receives {alerts}")
+        # A resolution has an end in the past. A new forwarder sends some at once, such as that of an earlier crash.
+        firing = (it for it in alerts if "endsAt" not in it or datetime.fromisoformat(it["endsAt"]) > datetime.now(UTC))
+        pages.extend(it["labels"]["alertname"] for it in firing if it["labels"]["severity"] == "critical")
+        return web.Response()
+
+    application.router.add_post("/api/v2/alerts", receive)
+    runner = web.AppRunner(application)
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, "127.0.0.1", port).start()
+        mock = f" - --alertmanager=http://127.0.0.1:{port}\n"
+        manifest = re.sub(r"(?: +- --alertmanager=.*\n)+", " " * 11 + mock, await site.example("forward.yaml"))
+        await site.kubectl("apply", "--filename", "-", text=manifest)
+        yield pages
+    finally:
+        await runner.cleanup()
+
+
+async def switch_to_the_deployment(site):
+    """Nobody is locked out or paged, the guard lets the rollout finish, and lost streams page afterwards."""
+    own = await begin_without_the_user(site)
+    await follow_guide(site, "Sidecars in the NATS chart")
+    await until("servers with the user", lambda: accepted_by(site, len(SERVERS)))
+    await expect_watchers(site, 3)
+    # Only the sidecars see this crash, so the Deployment's watchers can have it only from their state.
+    site.break_server("nats-0", "crashing")
+    await expect_heartbeat(site, "an alert for the crash", lambda it: it["active"])
+    site.mend()
+    await expect_watchers(site, 3)
+    await until("three ready servers", site.all_ready)
+    incidents = await past_incidents(site)
+    await site.install_guard()
+    async with forwarders(site) as pages:
+        old, rejected, began = set(site.uids().values()), rejections(site), time.monotonic()
+        await follow_guide(site, "Watchers without sidecars")
+        await expect_watchers(site, 5)
+        switch = asyncio.create_task(follow_guide(site, "Switching from sidecars"))
+        try:
+            while not switch.done():
+                await asyncio.wait([switch], timeout=1)
+                assert rejections(site) == rejected, "a server has rejected a client's credentials"
+            await switch
+        finally:
+            switch.cancel()
+        await until("new pods and an open gate", lambda: site.all_ready() and site.gate_is_open())
+        assert old.isdisjoint(site.uids().values()) and sidecars(site) == 0
+        await expect_watchers(site, 2)
+        assert incidents and incidents <= await past_incidents(site), incidents
+        gap, lost = await site.judge(began)
+        site.note(f"{time.monotonic() - began:.0f} s, {gap:.1f} s without an ack, {lost} lost")
+        assert gap <= GAP_MAX and not lost and not pages, (gap, lost, pages)
+        assert rejections(site) == rejected and await accepted_by(site, len(SERVERS))
+
+        # Later upgrades change nothing, whether they reuse the values or pass the files.
+        manifest, values = await ask_helm(site, "manifest"), site.folder / "metawatch-values.yaml"
+        values.write_text(without_sidecars(values.read_text()))
+        guard = await site.example("guard-values.yaml")
+        for flags in (["--reuse-values"], ["--values", own, "--values", values, "--values", "-"]):
+            await site.helm("upgrade", *flags, text=guard if "-" in flags else "")
+            assert await ask_helm(site, "manifest") == manifest, flags
+
+        await replace_all_pods(site, watchers=2)
+        await start_and_create_a_stream(site)
+        await until("a page for the lost streams", lambda: "META_105" in pages, 90)
+
+
+async def add_and_remove_only_the_user(site):
+    """Without its last part, nats-values.yaml adds the user for the Deployment, and an upgrade removes that user."""
+    own = await begin_without_the_user(site)
+    began = time.monotonic()
+    await follow_guide(site, "Sidecars in the NATS chart", without_sidecars)
+    await until("servers with the user", lambda: accepted_by(site, len(SERVERS)))
+    assert sidecars(site) == 0
+    await follow_guide(site, "Watchers without sidecars")
+    await expect_watchers(site, 2)
+
+    old = set(site.uids().values())
+    await site.kubectl("delete", "--filename", site.folder / "deployment.yaml")
+    await site.helm("upgrade", "--values", own)
+    await until("the rollout", lambda: site.all_ready() and old.isdisjoint(site.uids().values()), 600)
+    assert await accepted_by(site, 0) and "metawatch" not in (await ask_helm(site, "manifest")).lower()
+    gap, lost = await site.judge(began)
+    assert gap <= GAP_MAX and not lost, (gap, lost)
