@@ -21,6 +21,7 @@ SCRIPT = Path(__file__).resolve().parents[2] / "examples/deploy/restore-streams.
 # A server deletes its orphans 30 s after it has started.
 ORPHAN_WAIT = 45
 IDLE_CONSUMERS = tuple(f"idle{number}" for number in range(9))
+R3_FILE_STREAMS = tuple((kind, "file", 3) for kind in ("LIMITS", "JOBS", "KV"))
 CHECKSUMS = "find copies -type f -exec sha256sum {} + | sort"
 
 
@@ -259,9 +260,24 @@ async def skip_a_last_message(operator: Operator) -> None:
         await publish(application, f"skipped.{subject}", b"message")
 
 
-async def recover_after_two_restarts(operator: Operator) -> None:
-    """s1 and s2 restart and delete their streams, and an application creates one again. Only s3 has the old ones."""
+async def take_a_backup(operator: Operator, stream: str, outdated_by: int) -> None:
+    async def last_sequence() -> int:
+        return int((await operator.application.insist(f"STREAM.INFO.{stream}"))["state"]["last_seq"])
+
+    async def is_outdated() -> bool:
+        return await last_sequence() > saved + outdated_by
+
+    await operator.servers.run(f"nats backup stream {stream} backup --no-consumers", "app")
+    saved = await last_sequence()
+    await until("the stream has outgrown its backup", is_outdated)
+
+
+async def recover_after_two_restarts(operator: Operator, has_backup: bool = False) -> None:
+    """s1 and s2 restart and delete their streams, and get one back empty or from a backup. Only s3 has the old ones."""
     servers, application, stream = operator.servers, operator.application, operator.streams("LIMITS", 3)[0]
+    new_messages = range(10**6, 10**6 + 10)
+    if has_backup:
+        await take_a_backup(operator, stream.name, outdated_by=len(new_messages))
     await application.insist("STREAM.CREATE.ALL", {"name": "ALL", "num_replicas": 3, "sources": [{"name": stream.name}]})
     # On 2.12, a restart changes the creation time of every replica on that server.
     await servers.stop("s3")
@@ -275,9 +291,12 @@ async def recover_after_two_restarts(operator: Operator) -> None:
     _, answer = await servers.attempt("metawatch ok-to-stop s3")
     if "NOT OK" not in answer or "explain rejoin" not in answer:
         raise Failed(f"no warning for the last copy:\n{answer}")
-    await application.insist(f"STREAM.CREATE.{stream.name}", stream.config | {"num_replicas": 2})
+    if has_backup:
+        await servers.insist("nats backup restore stream backup --replicas 2")
+    else:
+        await application.insist(f"STREAM.CREATE.{stream.name}", stream.config | {"num_replicas": 2})
     await operator.messages_on_leader(stream.name)
-    for number in range(10**6, 10**6 + 10):
+    for number in new_messages:
         await publish(application, f"{stream.prefix}.later.{number}", b"message")
         stream.acknowledged["later"].add(number)
     await stop(operator, ALL)
@@ -333,6 +352,7 @@ META_LOG_RECIPES = {
     "all-full": Recipe(partial(fail_and_recover, full=ALL), streams=BUSY_STREAMS, disks=ALL),
     "two-full": Recipe(partial(fail_and_recover, full=("s2", "s3")), streams=BUSY_STREAMS, disks=("s2", "s3")),
     "bad-reload": Recipe(fail_and_recover, streams=BUSY_STREAMS),
-    "two-restarted": Recipe(recover_after_two_restarts, streams=tuple((it, "file", 3) for it in ("LIMITS", "JOBS", "KV"))),
+    "two-restarted": Recipe(recover_after_two_restarts, streams=R3_FILE_STREAMS),
+    "backup-restored": Recipe(partial(recover_after_two_restarts, has_backup=True), streams=R3_FILE_STREAMS),
     "just-restart": Recipe(ignore_the_warning, streams=FILE_STREAMS, disks=ALL),
 }
