@@ -54,15 +54,25 @@ class Site:
     async def watch(self, watchers: int = 1) -> None:
         """The first watcher of each deployment becomes active, and takes an inventory."""
         for number in range(watchers):
-            for deployment in self.deployments:
-                name = f"{deployment.name}-{number}"
-                with deployment.log.open("a") as log:
-                    self.servers.processes[name] = await asyncio.create_subprocess_exec(
-                        deployment.program, "run", "--prefix", deployment.name, "--state", "none",
-                        env=self.servers.environment("admin"), stdout=log, stderr=log,
-                    )
-                deployment.running.append(name)
+            await self.start_watchers(number)
             await asyncio.sleep(12)
+
+    async def start_watchers(self, number: int) -> None:
+        for deployment in self.deployments:
+            name = f"{deployment.name}-{number}"
+            with deployment.log.open("a") as log:
+                self.servers.processes[name] = await asyncio.create_subprocess_exec(
+                    deployment.program, "run", "--prefix", deployment.name, "--state", self.servers.folder / f"{name}.json",
+                    env=self.servers.environment("admin"), stdout=log, stderr=log,
+                )
+            deployment.running.append(name)
+
+    async def stop_oldest_watchers(self, how: signal.Signals) -> None:
+        await asyncio.gather(*(self.servers.stop(it.running.pop(0), how) for it in self.deployments))
+
+    def reload(self, *, has_jetstream: bool) -> None:
+        for name in ALL:
+            (self.servers.enable_jetstream if has_jetstream else self.servers.disable_jetstream)(name)
 
     @contextlib.asynccontextmanager
     async def late_watchers(self) -> AsyncIterator[None]:
@@ -174,7 +184,7 @@ async def boot_under_deletions(site: Site) -> None:
 
 
 async def outlast_max_age(site: Site) -> None:
-    """Before 2.14, the new creation time often shows only after the next restart, so there are two."""
+    """Before 2.12.15 and 2.14.5, the creation time can change, often only at the next restart, so there are two."""
     configs = await site.create((3, 3, 1), 100, max_age=10_000_000_000)
     await site.watch()
     await site.cut_power(12)
@@ -200,14 +210,42 @@ async def delete_orphans(restarted: int, takes_over: bool, site: Site) -> None:
 
     site.keep_publishing(await site.create((3, 3, 1), 10))
     await site.watch(2 if takes_over else 1)
-    for name in ALL:
-        site.servers.disable_jetstream(name)
+    site.reload(has_jetstream=False)
     await asyncio.sleep(10)
     await asyncio.gather(*(site.servers.stop(name, signal.SIGTERM) for name in ALL[:restarted]))
     await site.boot(ALL[:restarted])
     if takes_over:
         await asyncio.gather(*map(kill_active_watcher, site.deployments))
     await asyncio.sleep(25 if takes_over else SETTLED_AFTER)
+
+
+async def create_after_reloads(site: Site) -> None:
+    """A reload keeps the server IDs, so watchers that are late take the new stream for an old one."""
+    await site.create((3, 3, 1), 10)
+    await site.watch()
+    site.reload(has_jetstream=False)
+    await asyncio.sleep(10)
+    async with site.late_watchers():
+        site.reload(has_jetstream=True)
+        # A stream that is created before its server has joined the meta group is deleted as an orphan too.
+        await asyncio.sleep(1.5)
+        await site.declare([{"name": "NEW", "num_replicas": 3}])
+    await asyncio.sleep(SETTLED_AFTER)
+
+
+async def restart_watchers_across_reload(takes_over: bool, site: Site) -> None:
+    """Only the saved inventory shows that JetStream was disabled. With a takeover, only a standby has seen it."""
+    await site.create((3, 3, 1), 10)
+    await site.watch(2 if takes_over else 1)
+    if takes_over:
+        await site.stop_oldest_watchers(signal.SIGKILL)
+    site.reload(has_jetstream=False)
+    await asyncio.sleep(15)
+    await site.stop_oldest_watchers(signal.SIGTERM)
+    site.reload(has_jetstream=True)
+    await asyncio.sleep(5)
+    await site.start_watchers(1 if takes_over else 0)
+    await asyncio.sleep(SETTLED_AFTER)
 
 
 @dataclass
@@ -227,4 +265,7 @@ OUTAGES = {
     "three-orphaned": Outage(partial(delete_orphans, 3, False), ("META_109",)),
     "two-orphaned-takeover": Outage(partial(delete_orphans, 2, True), ("META_109",)),
     "three-orphaned-takeover": Outage(partial(delete_orphans, 3, True), ("META_109",)),
+    "reloaded-paused": Outage(create_after_reloads, ("META_109",)),
+    "reloaded-restarted": Outage(partial(restart_watchers_across_reload, False), ("META_109",)),
+    "reloaded-takeover": Outage(partial(restart_watchers_across_reload, True), ("META_109",)),
 }

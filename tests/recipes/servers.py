@@ -135,6 +135,10 @@ class Servers:
         file.write_text(re.sub(r"(?m)^jetstream .*$", "", file.read_text()))
         self.processes[name].send_signal(signal.SIGHUP)
 
+    def enable_jetstream(self, name: str) -> None:
+        self.configure(name)
+        self.processes[name].send_signal(signal.SIGHUP)
+
     async def start(self, name: str, server_name: str | None = None) -> None:
         file, log = self.configure(name, server_name), self.folder / f"{name}.log"
         self.processes[name] = await asyncio.create_subprocess_exec(self.binary, "-c", file, "-l", log)
