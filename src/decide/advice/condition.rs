@@ -91,7 +91,7 @@ fn for_full_storage(shown: &str) -> Vec<Advice> {
         )),
         instruct(
             "if you restart several full servers, restart the one that is furthest behind last, or messages can \
-             be lost. `nats server stream-check` shows each replica's last sequence",
+             be lost. `nats server stream-check`, run as a system user, shows each replica's last sequence",
         ),
     ]
 }
