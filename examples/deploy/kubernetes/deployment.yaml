@@ -1,6 +1,6 @@
 # Runs two watchers, one active and one standby, for NATS servers with or without the Helm chart, in this cluster or
 # outside it. Choose it instead of the sidecars in nats-values.yaml if you want to be paged for lost streams. The
-# Kubernetes guide (docs/kubernetes.md) compares the two layouts, and has the steps for switching from sidecars.
+# manual's Kubernetes guide compares the two layouts, and has the steps for switching from sidecars.
 #
 # The state is in an emptyDir, so these watchers also miss lost streams if both are replaced together with the servers.
 #

@@ -2,8 +2,8 @@
 # account. Tested with chart version 2.14.2.
 #
 # Sidecars miss lost streams if all NATS pods are replaced at once. To be paged for those, run deployment.yaml instead,
-# and delete `podTemplate` and everything below it from this file, which then adds only the user. The Kubernetes guide
-# (docs/kubernetes.md) compares the two layouts, and has the steps for removing sidecars that are already running.
+# and delete `podTemplate` and everything below it from this file, which then adds only the user. The manual's
+# Kubernetes guide compares the two layouts, and has the steps for removing sidecars that are already running.
 #
 # Always pass your own values too (--values yours.yaml or --reuse-values), or Helm resets the release to the chart's
 # defaults. Set METAWATCH_SYSTEM below, and create the Secret `metawatch` with a `password` that begins with a letter.

@@ -1,8 +1,8 @@
 //! Finds out whether any stream has survived a restart of all servers.
 //!
 //! A poll shows a total loss only until an application creates a stream again. The inventory can still tell the
-//! new streams from the old ones, but not by their creation times alone: before nats-server 2.14, declaring an
-//! existing stream again can change that time (measured on 2.10.25 to 2.12.8).
+//! new streams from the old ones, but not by their creation times alone: declaring an existing stream again can
+//! change that time before nats-server 2.12.15 and 2.14.5 (read in the source; measured on 2.10.25 to 2.12.8).
 
 use serde::{Deserialize, Serialize};
 

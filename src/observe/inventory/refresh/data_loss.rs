@@ -75,7 +75,8 @@ impl InventoryBuilder<'_> {
         }
         // Many applications recreate a missing stream, which would otherwise hide its loss in the restart. A
         // stream that had vanished before the restart still has a sequence, but was not lost in it. The sequence
-        // must have fallen, because before nats-server 2.14 declaring a stream again can change its creation time.
+        // must have fallen, because declaring a stream again can change its creation time (before nats-server
+        // 2.12.15 and 2.14.5).
         if self.is_after_full_restart
             && sequences.before_recreation(stream).is_some_and(|old| stream.sequence < old)
             && continuity.ended_before(stream.created_ns)

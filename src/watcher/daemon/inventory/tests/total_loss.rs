@@ -166,7 +166,7 @@ fn one_survivor_rules_out_a_total_loss() {
     }
 }
 
-/// Before nats-server 2.14, declaring a stream again can change its creation time.
+/// Before nats-server 2.12.15 and 2.14.5, declaring a stream again can change its creation time.
 #[test]
 fn expired_streams_that_are_declared_again_are_not_lost() {
     let mut watcher = during_outage("2.12.8");
