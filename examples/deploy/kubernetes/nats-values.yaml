@@ -11,7 +11,7 @@
 # A sidecar that cannot start makes its pod unready, which takes the server out of the Service. On a running release,
 # first upgrade with --set metawatch.addUser=false, and then with =true once all pods are ready.
 metawatch:
-  image: metawatch:1.1.1
+  image: metawatch:1.1.2
   # Set to false to leave the server configuration unchanged.
   addUser: true
   # Environment variables for the sidecar. The Secret is mounted at /etc/metawatch.
