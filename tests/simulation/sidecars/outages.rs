@@ -23,11 +23,7 @@ pub(super) const GRACE: i64 = 30_000;
 const REWRITTEN_WITHIN: i64 = 6_500;
 /// The seeds whose [`random_trial`] is known to fail a check in `promises`.
 const KNOWN_FAILURES: &[KnownFailure] = &[
-    KnownFailure {
-        seeds: &[63, 282],
-        report: "impact: None",
-        exception: "a notification can lack its impact",
-    },
+    KnownFailure { seeds: &[63], report: "impact: None", exception: "a notification can lack its impact" },
     KnownFailure { seeds: &[288], report: "history:", exception: "can lack the end of an incident" },
 ];
 
