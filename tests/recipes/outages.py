@@ -177,7 +177,12 @@ async def boot_under_deletions(site: Site) -> None:
     await site.watch()
     for outage in range(5):
         temporary = [{"name": f"TEMP{outage}_{number}", "num_replicas": 1 + number % 2 * 2} for number in range(12)]
-        await site.declare(temporary)
+        try:
+            await site.declare(temporary)
+        except Failed:
+            # On 2.10.25, a server can lose contact with the meta leader after a power cut, and create no stream.
+            await cut_power_and_boot(ALL)
+            await site.declare(temporary)
         await asyncio.sleep(6)
         await asyncio.gather(cut_power_and_boot(ALL[outage % 3 :] + ALL[: outage % 3]), delete(temporary))
     await asyncio.sleep(10)
