@@ -102,14 +102,6 @@ fn restart(condition: &str) -> Advice {
     ))
 }
 
-/// Advises how a server that may have been removed from the group can come back.
-fn rejoin(who: &str) -> String {
-    format!(
-        "do not restart {who} yet, because a restart after a removal deletes the last copy of its R1 \
-         streams. Follow `metawatch explain rejoin`"
-    )
-}
-
 /// Advises a step-down of the meta leader. The `nats` command refuses to run while two meta groups respond, so
 /// the advice also names the runbook entry that has the request.
 fn step_down(action: &str, entry: &str) -> Advice {

@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use super::condition::for_condition;
 use super::meta_log::warn_first;
-use super::{Advice, instruct, list, raft, rejoin, run, shell_quoted, single_quoted, step_down};
+use super::{Advice, instruct, list, raft, run, shell_quoted, single_quoted, step_down};
 use crate::base::name::printable;
 use crate::decide::check::CauseKind;
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
@@ -76,7 +76,10 @@ impl PeerAdviceInput<'_> {
 
     fn restart_after_removal(&self) -> Advice {
         let shown = self.shown();
-        instruct(format!("the removal has disabled JetStream on {shown}, but {}", rejoin("it")))
+        instruct(format!(
+            "the removal has disabled JetStream on {shown}, but do not restart or reload it, because a removed \
+             server must not reach the others with its old store. Follow `metawatch explain rejoin`"
+        ))
     }
 
     fn configure(&self) -> Advice {

@@ -61,7 +61,7 @@ pub(super) fn for_incomplete_replicas() -> Vec<Advice> {
 pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
     vec![
         run_metawatch("list the streams that have fewer servers than replicas", "impact"),
-        keep_removed_server_stopped(),
+        keep_removed_server_away(),
         instruct(
             "if the cluster was shrunk on purpose, lower their replica count. Their consumers can lose \
              messages that way, so follow `metawatch explain scale-down`",
@@ -73,10 +73,11 @@ pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
     ]
 }
 
-fn keep_removed_server_stopped() -> Advice {
+/// States the rule for a removed server, whether it is running, frozen, partitioned or down.
+pub(super) fn keep_removed_server_away() -> Advice {
     instruct(
-        "if a server was removed by mistake, do not start it with its old store, because it would delete the only \
-         copy of its R1 streams. Follow `metawatch explain rejoin`",
+        "a removed server must not reach the others with its old store, or it deletes the only copy of its R1 \
+         streams. If a server was removed, follow `metawatch explain rejoin` before you touch it or its network",
     )
 }
 
@@ -91,7 +92,7 @@ pub(super) fn keep_the_leader(name: &str) -> Advice {
 /// Returns the advice for streams whose messages are gone.
 pub(super) fn for_lost_messages() -> Vec<Advice> {
     vec![
-        keep_removed_server_stopped(),
+        keep_removed_server_away(),
         instruct(
             "tell the owners of these streams that new messages reuse the lost sequence numbers, so \
              consumers may skip them",

@@ -221,12 +221,17 @@ fn peers_going_silent_together_suggest_partition() {
     assert!(first.starts_with("bring back s2, s3") && first.contains("repair the network"), "{first}");
 }
 
-/// Nothing else warns after a removal by mistake, because META_007 is optional.
+/// META_107 and META_109 need the warning too, because META_007 is optional. A warning against starting the
+/// server is not enough, because a partitioned server deletes its streams when it merely reconnects.
 #[test]
 fn alerts_after_a_removal_lead_to_rejoin() {
-    for steps in [store::for_unassigned_replicas(), store::for_lost_messages()] {
+    let shrunk = for_group(CauseKind::SizeDecreased, &GroupCase::default());
+    let disabled = for_peer(CauseKind::JetstreamDisabled, &PeerCase { removed: true, ..case() });
+    for steps in [store::for_unassigned_replicas(), store::for_lost_messages(), shrunk, disabled] {
         let position = |words| steps.iter().position(|step| step.action.contains(words));
         let warning = position("metawatch explain rejoin").expect("a warning");
+        let rule = "a removed server must not reach the others with its old store";
+        assert_eq!(position(rule), Some(warning), "{steps:#?}");
         assert!(position("add a server").is_none_or(|step| warning < step), "{steps:#?}");
     }
 }
