@@ -764,6 +764,8 @@ class Recipe:
     disks: tuple[str, ...] = ()
     # JetStream limits that the servers start with, in place of the usual ones.
     limits: dict[str, str] = field(default_factory=dict)
+    # Whether the trial runs in a network namespace of its own, so that it can drop packets. That needs root.
+    has_own_network: bool = False
 
 
 RECIPES = {

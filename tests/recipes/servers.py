@@ -66,6 +66,11 @@ def free_port() -> int:
     return port
 
 
+def group(name: str) -> int:
+    """Returns the group ID by which a firewall rule recognizes a server's connections, if `has_groups` is set."""
+    return 60_000 + int(name[1:])
+
+
 class Servers:
     """s1 to s3 form the cluster. s4 and s5 can join it."""
 
@@ -79,6 +84,7 @@ class Servers:
         self.processes: dict[str, asyncio.subprocess.Process] = {}
         self.accounts = ACCOUNTS
         self.has_operator = False
+        self.has_groups = False
         self.limits = {"max_memory_store": "256M", "max_file_store": "1G"}
 
     async def create_operator(self) -> None:
@@ -141,7 +147,9 @@ class Servers:
 
     async def start(self, name: str, server_name: str | None = None) -> None:
         file, log = self.configure(name, server_name), self.folder / f"{name}.log"
-        self.processes[name] = await asyncio.create_subprocess_exec(self.binary, "-c", file, "-l", log)
+        self.processes[name] = await asyncio.create_subprocess_exec(
+            self.binary, "-c", file, "-l", log, group=group(name) if self.has_groups else None
+        )
 
     async def stop(self, name: str, how: signal.Signals = signal.SIGUSR2) -> None:
         process = self.processes.pop(name)

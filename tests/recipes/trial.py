@@ -25,6 +25,7 @@ from msgid_mismatch import MSGID_RECIPES
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 from recipes import RECIPES, Operator, Recipe
+from removed import REMOVED_RECIPES
 from servers import Failed, Servers, until
 from snapshots import SNAPSHOT_RECIPES
 from storage_limit import STORAGE_LIMIT_RECIPES
@@ -32,7 +33,7 @@ from write_errors import WRITE_ERROR_RECIPES
 
 ALL_RECIPES = {
     **RECIPES, **DOMAIN_RECIPES, **WRITE_ERROR_RECIPES, **BAD_COPY_RECIPES, **MSGID_RECIPES, **META_LOG_RECIPES,
-    **SNAPSHOT_RECIPES, **STORAGE_LIMIT_RECIPES,
+    **SNAPSHOT_RECIPES, **STORAGE_LIMIT_RECIPES, **REMOVED_RECIPES,
 }
 # How Go writes a time that is not set.
 ZERO_TIME = "0001-01-01T00:00:00Z"
@@ -133,6 +134,7 @@ async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
         return False
 
     servers.limits |= recipe.limits
+    servers.has_groups = recipe.has_own_network
     if recipe.has_operator:
         await servers.create_operator()
     for name in recipe.servers:
@@ -176,11 +178,19 @@ async def attempt_and_stop(servers: Servers, recipe: Recipe) -> tuple[bool, list
             disk.unmount()
 
 
-def trial(binary: Path, name: str) -> bool:
+def trial_in_own_network(binary: Path, name: str) -> bool:
+    unshare = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+    command = [*unshare, sys.executable, "-B", __file__, str(binary), "--recipe", name, "--inside"]
+    return subprocess.run(command, check=False).returncode == 0
+
+
+def trial(binary: Path, name: str, is_inside: bool) -> bool:
     version = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout.split()[-1]
     recipe = ALL_RECIPES[name]
     if tuple(int(part) for part in re.findall(r"\d+", version)[:2]) < recipe.since:
         return True
+    if recipe.has_own_network and not is_inside:
+        return trial_in_own_network(binary, name)
     servers = Servers(binary, Path(tempfile.mkdtemp(prefix=f"recipe-{name}-")), recipe.routes, recipe.domain)
     passed, lines = asyncio.run(attempt_and_stop(servers, recipe))
     verdict = "ok" if passed else f"FAILED, see {servers.folder}"
@@ -194,9 +204,10 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("servers", nargs="+", type=Path, metavar="NATS_SERVER", help="a nats-server program")
     parser.add_argument("--recipe", action="append", choices=ALL_RECIPES, help="only this one; can be repeated")
+    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     names = arguments.recipe or ALL_RECIPES
-    results = [trial(binary.resolve(), name) for name in names for binary in arguments.servers]
+    results = [trial(binary.resolve(), name, arguments.inside) for name in names for binary in arguments.servers]
     return 0 if all(results) else 1
 
 
