@@ -57,6 +57,13 @@ impl Default for InventoryOptions {
     }
 }
 
+impl InventoryOptions {
+    /// Whether an inventory is at most two refresh intervals old, so that a watcher can adopt all of it.
+    fn is_recent(self, taken_ns: i64, now_ns: i64) -> bool {
+        self.every.is_some_and(|every| between(taken_ns, now_ns) <= every * 2)
+    }
+}
+
 /// A watcher's inventory of streams and consumers for each meta group, and their availability as of the last
 /// poll.
 #[derive(Clone, Debug, Default)]
@@ -106,14 +113,16 @@ impl InventoryKeeper {
 
     /// Adopts the inventories from the saved state or from the active watcher.
     pub(crate) fn adopt(&mut self, inventories: Inventories, now: Stamp) {
-        let Some(every) = self.options.every else { return };
+        if self.options.every.is_none() {
+            return;
+        }
         self.inventories = inventories;
         self.schedules.clear();
         self.task_health = TaskHealth::default();
         for Inventory { taken_ns, hosts, continuity, .. } in self.inventories.values_mut() {
-            // If the adopted inventory is more than two refresh intervals old, mark the entries of the peers
-            // that were online then as outdated. Those peers may have been assigned new replicas since.
-            let unwatched = between(*taken_ns, now.wall_ns()) > every * 2;
+            // If the adopted inventory isn't recent, mark the entries of the peers that were online then as
+            // outdated. Those peers may have been assigned new replicas since.
+            let unwatched = !self.options.is_recent(*taken_ns, now.wall_ns());
             for host in hosts.values_mut().filter(|host| unwatched && host.listed_ns == *taken_ns) {
                 (host.outdated, host.run, *continuity) = (true, None, Default::default());
             }
@@ -141,6 +150,7 @@ impl InventoryKeeper {
         for (key, inventory) in &mut self.inventories {
             let now_ns = view.epoch.closed.wall_ns();
             self.changed |= view.group(key).is_some_and(|group| inventory.continuity.follow(group, now_ns));
+            let is_recent = self.options.is_recent(inventory.taken_ns, now_ns);
             for finding in check::peers_of(check::of_group(findings, key)) {
                 let Some(peer) = finding.peer.and_then(|id| view.group(key)?.peer(id)) else { continue };
                 let Some(host) = inventory.hosts.get_mut(&peer.id) else { continue };
@@ -148,8 +158,9 @@ impl InventoryKeeper {
                     (Verdict::Fault, Answer::Member) => drop(self.cut_off.insert((key.clone(), peer.id))),
                     // A server that disables JetStream can lose its meta log at once. A reload may bring it
                     // back with the same ID before it counts as offline (measured on 2.15.4). A watcher that
-                    // starts after that reload can only learn of it from the saved inventory.
-                    (_, Answer::Disabled) => self.changed |= host.run.take().is_some(),
+                    // starts after that reload can only learn of it from the saved inventory. Sharing an
+                    // inventory that isn't recent would make the standbys forget what they have watched.
+                    (_, Answer::Disabled) => self.changed |= host.run.take().is_some() && is_recent,
                     (Verdict::Fault, _) => host.run = None,
                     // The streams that the peer listed while it was cut off from the leader are outdated, so
                     // list them again.

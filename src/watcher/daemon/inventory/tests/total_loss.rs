@@ -8,12 +8,17 @@ const PAGE: [&str; 1] = ["firing critical"];
 const EMPTY: [u64; 3] = [0, 0, 0];
 const EXPIRED: [u64; 3] = [1001, 1000, 0];
 
-/// Returns a watcher whose servers have all been down for 10 s. Each stream has file storage and 1,000 messages.
-fn during_outage(version: &'static str) -> Watcher {
+/// Returns three servers, on which each stream has file storage and 1,000 messages.
+fn healthy_cluster(version: &'static str) -> FakeCluster {
     let assets: [(_, &[u8]); 4] = [("A", &[1, 2, 3]), ("B", &[1, 2, 3]), ("ON1", &[1]), ("ON3", &[3])];
     let mut cluster = FakeCluster { version, stored_bytes: 1_000, ..FakeCluster::new(3, &assets) };
     ALL.iter().for_each(|stream| cluster.change_all(stream, "/config/storage", "file"));
-    let mut watcher = Watcher::new(cluster);
+    cluster
+}
+
+/// Returns a watcher whose servers have all been down for 10 s.
+fn during_outage(version: &'static str) -> Watcher {
+    let mut watcher = Watcher::new(healthy_cluster(version));
     watcher.run(3);
     watcher.cluster.dead = [1, 2, 3].into();
     watcher.run(10);
@@ -32,10 +37,14 @@ fn declare(cluster: &mut FakeCluster, stream: &str, state: [u64; 3]) {
 /// Returns a watcher whose next poll finds only the `recreated` streams, on new stores.
 fn after_total_loss(version: &'static str, recreated: &[&str]) -> Watcher {
     let mut watcher = during_outage(version);
-    watcher.cluster.stored_bytes = 10;
-    watcher.cluster.assets.retain(|name, _| recreated.contains(&name.as_str()));
-    recreated.iter().for_each(|stream| declare(&mut watcher.cluster, stream, EMPTY));
+    empty_stores(&mut watcher.cluster, recreated);
     watcher
+}
+
+fn empty_stores(cluster: &mut FakeCluster, recreated: &[&str]) {
+    cluster.stored_bytes = 10;
+    cluster.assets.retain(|name, _| recreated.contains(&name.as_str()));
+    recreated.iter().for_each(|stream| declare(cluster, stream, EMPTY));
 }
 
 fn pages(events: &[Value]) -> Vec<String> {
@@ -150,6 +159,42 @@ fn total_loss_pages_if_the_inventory_arrives_between_a_poll_and_a_refresh() {
     next.pipeline.keeper().adopt(serde_json::from_value(saved).unwrap(), next.cluster.now);
     next.refresh_if_due(&step.view);
     assert_eq!(pages(&next.run(5)), PAGE);
+}
+
+/// Runs an active watcher beside a standby, which polls too and adopts every inventory that is shared.
+fn run_with_standby(active: &mut Watcher, standby: &mut Watcher, seconds: usize) {
+    for _ in 0..seconds {
+        standby.cluster = active.cluster.clone();
+        let gathered =
+            standby.cluster.epoch(|number, now, timeout| standby.pipeline.plan(number, now, timeout));
+        standby.pipeline.step(&gathered);
+        active.run(1);
+        if active.pipeline.keeper().take_changed() {
+            let shared = json!(active.pipeline.keeper().inventories());
+            standby.pipeline.keeper().adopt(serde_json::from_value(shared).unwrap(), active.cluster.now);
+        }
+    }
+}
+
+/// A standby that adopts an inventory of more than two intervals ago forgets which servers it has watched.
+#[test]
+fn standby_pages_for_total_loss_after_long_outage_and_boot_without_jetstream() {
+    for outage in [5, 25] {
+        let [mut active, mut standby] = [(); 2].map(|()| Watcher::new(healthy_cluster("2.15.4")));
+        for watcher in [&mut active, &mut standby] {
+            watcher.pipeline.keeper().options.every = Some(Duration::from_secs(10));
+        }
+        run_with_standby(&mut active, &mut standby, 3);
+        active.cluster.dead = [1, 2, 3].into();
+        run_with_standby(&mut active, &mut standby, outage);
+        active.cluster.disabled = std::mem::take(&mut active.cluster.dead);
+        active.cluster.restarts.extend([1, 2, 3]);
+        run_with_standby(&mut active, &mut standby, 5);
+        standby.cluster.disabled.clear();
+        standby.cluster.restarts.extend([1, 2, 3]);
+        empty_stores(&mut standby.cluster, &["A"]);
+        assert_eq!(pages(&standby.run(10)), PAGE, "after an outage of {outage} s");
+    }
 }
 
 #[test]
