@@ -241,6 +241,7 @@ impl Examination<'_> {
             let items =
                 judge::versions(&step.view.servers).into_iter().chain(judge::deadlock(&step.view.servers));
             let items = items.chain(judge::meta_log_loss(&step.view.servers));
+            let items = items.chain(judge::redeclared_stream_loss(&step.view.servers));
             let items = items.chain(judge::groups(&step)).chain(layout::notes(&step.view.groups));
             let names = step.view.short_names();
             for item in items.chain(judge::clocks(&readings)) {

@@ -80,6 +80,13 @@ pub(crate) fn full_disk_deletes_meta_log(text: &str) -> bool {
     numbers(text).is_some_and(|it| it < (2, 12, 9) || it == (2, 14, 0))
 }
 
+/// Whether a server of this version can delete its replica of a stream when it starts, if an application has declared
+/// that stream again. The declaration changes the creation time, which a meta snapshot then makes it take for a new
+/// stream. We measured that on both versions, and nats-server's pull request 8449 fixed it.
+pub(crate) fn deletes_redeclared_streams(text: &str) -> bool {
+    matches!(numbers(text), Some((2, 12, 14) | (2, 14, 4)))
+}
+
 /// Whether only `RAFTZ` shows that a server of this version cannot write its meta log.
 pub(crate) fn hides_write_error_from_healthz(text: &str) -> bool {
     version(text).is_some() && has_raftz(text) && !healthz_names_write_errors(text)

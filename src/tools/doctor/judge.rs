@@ -11,7 +11,9 @@ use crate::base::stamp::{human_duration, parse_wall_ns};
 use crate::decide::advice::note_without_a_group;
 use crate::decide::check;
 use crate::observe::view::{GroupView, Part, ServerView};
-use crate::observe::wire::version::{TESTED, full_disk_deletes_meta_log, release};
+use crate::observe::wire::version::{
+    TESTED, deletes_redeclared_streams, full_disk_deletes_meta_log, release,
+};
 use crate::observe::wire::{REPLY_BYTES_MAX, healthz_can_deadlock};
 use crate::pipeline::Step;
 use crate::publish::event::{self, GROUPS_NAMED_MAX};
@@ -152,8 +154,8 @@ pub fn versions(servers: &[ServerView]) -> Option<Item> {
     })
 }
 
-/// The first versions that neither hang in a health check nor delete their meta log on a full disk.
-const UPGRADE: &str = "upgrade to nats-server 2.14.3 or later (on 2.12, to 2.12.12 or later)";
+/// The versions from which on none of the bugs below occurs.
+const UPGRADE: &str = "upgrade to nats-server 2.14.5 or later (on 2.12, to 2.12.15 or later)";
 
 /// Reports the servers whose nats-server version can deadlock during a full health check. metawatch skips
 /// that check on those servers.
@@ -172,12 +174,7 @@ pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
 /// Reports the meta group peers whose nats-server version deletes its meta log when the disk is full. On
 /// Kubernetes, a liveness probe then causes the loss before anyone can react to a page.
 pub(crate) fn meta_log_loss(servers: &[ServerView]) -> Option<Item> {
-    let is_affected = |server: &&ServerView| {
-        server.part == Part::Member && full_disk_deletes_meta_log(server.version.as_str())
-    };
-    let names = join_some(
-        servers.iter().filter(is_affected).map(|server| printable(server.name.as_str()).into_owned()),
-    );
+    let names = affected_peers(servers, full_disk_deletes_meta_log);
     let text = format!(
         "a full disk or a permission error deletes the meta log on {names}. If that happens on most servers, \
          restarting them deletes every stream"
@@ -185,6 +182,27 @@ pub(crate) fn meta_log_loss(servers: &[ServerView]) -> Option<Item> {
     let next =
         format!("{UPGRADE}. Until then, alert on free disk space, and read `metawatch explain meta-log`");
     (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
+}
+
+/// Reports the meta group peers whose nats-server version deletes a stream that an application has declared again.
+/// The version that a server starts with decides, so the restart for the upgrade is safe.
+pub(crate) fn redeclared_stream_loss(servers: &[ServerView]) -> Option<Item> {
+    let names = affected_peers(servers, deletes_redeclared_streams);
+    let text = format!(
+        "a restart can delete the messages of R1 streams on {names}. That happens if an application has declared \
+         the stream again, as many do when they reconnect"
+    );
+    let next = format!(
+        "{UPGRADE}. Install the new version before you stop each server, so that it never starts with the old one again"
+    );
+    (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
+}
+
+/// Returns the names of the meta group peers whose version has a bug.
+fn affected_peers(servers: &[ServerView], has_bug: fn(&str) -> bool) -> String {
+    let affected =
+        servers.iter().filter(|server| server.part == Part::Member && has_bug(server.version.as_str()));
+    join_some(affected.map(|server| printable(server.name.as_str()).into_owned()))
 }
 
 fn server_count_text(count: usize) -> String {
