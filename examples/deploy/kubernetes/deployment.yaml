@@ -5,7 +5,7 @@
 # The state is in an emptyDir, so these watchers also miss lost streams if both are replaced together with the servers.
 #
 # Add the user `metawatch` to the servers, set METAWATCH_SYSTEM below, and then run:
-#   kubectl create secret generic metawatch --from-file=password
+#   kubectl create secret generic metawatch --from-file=password &&
 #   kubectl apply --filename deployment.yaml
 apiVersion: apps/v1
 kind: Deployment

@@ -1,6 +1,8 @@
 # Values for the official NATS chart that add the gate pod (guard-gate.yaml) to its PodDisruptionBudget. They don't
-# restart any server. Apply them with --reuse-values. They replace any podDisruptionBudget.patch of yours, so add its
-# entries here.
+# restart any server. They replace any podDisruptionBudget.patch of yours, so add its entries here.
+#
+# Keep this file, and pass it after your own values to every upgrade without --reuse-values. Otherwise Helm restores
+# the chart's own budget, and the gate pod no longer blocks drains.
 podDisruptionBudget:
   patch:
     - { op: remove, path: /spec/selector/matchLabels/app.kubernetes.io~1component }

@@ -5,11 +5,13 @@
 # and delete `podTemplate` and everything below it from this file, which then adds only the user. The manual's
 # Kubernetes guide compares the two layouts, and has the steps for removing sidecars that are already running.
 #
-# Always pass your own values too (--values yours.yaml or --reuse-values), or Helm resets the release to the chart's
-# defaults. Set METAWATCH_SYSTEM below, and create the Secret `metawatch` with a `password` that begins with a letter.
+# Keep this file, and make your changes here instead of with --set. An upgrade without --reuse-values needs your own
+# values, this file and, if you use it, guard-values.yaml, because Helm drops the values that you don't pass.
+#
+# Set METAWATCH_SYSTEM below, and create the Secret `metawatch` with a `password` that begins with a letter.
 #
 # A sidecar that cannot start makes its pod unready, which takes the server out of the Service. On a running release,
-# first upgrade with --set metawatch.addUser=false, and then with =true once all pods are ready.
+# first upgrade with --set metawatch.addUser=false, and then without that flag once all pods are ready.
 metawatch:
   image: metawatch:1.1.2
   # Set to false to leave the server configuration unchanged.
@@ -113,7 +115,7 @@ config:
         {{- $accounts := $config.accounts | default dict }}
         {{- $shape := toJson (list (keys $config) $auth $accounts $config.tls) }}
         {{- if regexMatch `\$include"|"\$tplYaml|"auth_callout"|"verify_and_map":true` $shape | or $config.operator }}
-          {{- fail "metawatch: cannot add a user to a configuration with an operator, an include, a template, an auth callout or verify_and_map. Add it yourself, and set metawatch.addUser=false" }}
+          {{- fail "metawatch: cannot add a user to a configuration with an operator, an include, a template, an auth callout or verify_and_map. Add it yourself, and set metawatch.addUser to false in the values file" }}
         {{- else if $auth.token }}
           {{- fail "metawatch: cannot add a user to a server with a token. Move its clients to authorization.users first, or monitor it through an extra server" }}
         {{- else if or $auth.user $auth.username }}
@@ -152,7 +154,7 @@ podTemplate:
       {{- end }}
       {{- /* A generated ID would change when all pods are replaced, and an invalid name would stop the sidecar. */}}
       {{- if not (regexMatch "^[A-Za-z0-9._-]{1,64}$" ($own.env.METAWATCH_SYSTEM | default "" | toString)) }}
-        {{- fail "metawatch: set metawatch.env.METAWATCH_SYSTEM to a name that no other system of yours has, such as prod-east: 1 to 64 letters, digits, dots, hyphens and underscores" }}
+        {{- fail "metawatch: in the values file, set metawatch.env.METAWATCH_SYSTEM to a name that no other system of yours has, such as prod-east: 1 to 64 letters, digits, dots, hyphens and underscores" }}
       {{- end }}
       {{- /* The chart's servers don't advertise each other, and a certificate usually covers only the Service name. */}}
       {{- $port := int .Values.config.nats.port }}
@@ -160,7 +162,7 @@ podTemplate:
       {{- if .Values.config.nats.tls.enabled }}
         {{- $env = dict "METAWATCH_SERVER" (printf "tls://%s:%d" .Values.service.name $port) }}
         {{- if not (or $own.env.METAWATCH_TLSCA $own.env.METAWATCH_SERVER) }}
-          {{- fail "metawatch: put the servers' CA into the secret, and set metawatch.env.METAWATCH_TLSCA=/etc/metawatch/ca.crt. With a public CA, set metawatch.env.METAWATCH_SERVER=tls://NAME:4222 instead" }}
+          {{- fail "metawatch: put the servers' CA into the secret, and set metawatch.env.METAWATCH_TLSCA to /etc/metawatch/ca.crt in the values file. With a public CA, set metawatch.env.METAWATCH_SERVER to tls://NAME:4222 instead" }}
         {{- else if not (or $own.env.METAWATCH_TLSCA (regexMatch "(?i)(tls|wss)://" (toString $own.env.METAWATCH_SERVER))) }}
           {{- fail "metawatch: without METAWATCH_TLSCA, the addresses in metawatch.env.METAWATCH_SERVER must begin with tls://, or the password is not protected" }}
         {{- end }}
