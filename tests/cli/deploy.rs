@@ -198,6 +198,23 @@ fn helm_values_keep_existing_nats_chart_settings() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
+/// A reader pastes a block whole, so a command must not run after the one before has failed, and a block
+/// must not apply a file that it has only just created, before the reader could edit it.
+#[test]
+fn kubernetes_guide_blocks_are_safe_to_paste() {
+    let guide = shipped("../../docs/kubernetes.md");
+    let created = Regex::new(r"> (\S+)").unwrap();
+    let blocks: Vec<&str> =
+        guide.split("```sh\n").skip(1).filter_map(|rest| rest.split("\n```").next()).collect();
+    assert!(blocks.iter().any(|block| block.contains('\n')), "{blocks:?}");
+    for block in blocks {
+        assert!(block.lines().rev().skip(1).all(|line| line.ends_with(" &&")), "{block}");
+        for file in created.captures_iter(block) {
+            assert!(!block[file.get(0).unwrap().end()..].contains(&file[1]), "{block}");
+        }
+    }
+}
+
 #[test]
 fn alertmanager_routes_to_right_receiver() {
     let rules = shipped("metawatch.rules.yml");

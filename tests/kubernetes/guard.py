@@ -21,6 +21,7 @@ from plane import Plane, until
 from policy import Policy
 from restore import copy_a_stopped_store, restore_a_store
 from total_loss import lose_streams_behind_the_service, lose_streams_beside_sidecars
+from values import follow_every_procedure
 
 FAULTS = ("cut off", "lagging", "crashing")
 # A fault begins this long before the rollout or the drain, and ends this long after their start.
@@ -219,10 +220,11 @@ async def main(options, folder):
     try:
         await Policy(plane).upgrade_delete_and_apply_again()
         print("policy ok", flush=True)
+        passed = await follow_every_procedure(plane, options.only)
         kubelet = Kubelet(plane)
         async with asyncio.TaskGroup() as tasks:
             watching = tasks.create_task(kubelet.watch())
-            passed = await everything(kubelet, options)
+            passed &= await everything(kubelet, options)
             watching.cancel()
         return passed
     finally:

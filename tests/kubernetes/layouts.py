@@ -4,46 +4,18 @@ import asyncio
 import contextlib
 import json
 import os
-import pathlib
 import re
 import time
 from datetime import UTC, datetime
 
+import guide
 from aiohttp import web
-from cluster import CHART, GAP_MAX, SERVERS
+from cluster import GAP_MAX, SERVERS
+from guide import DEPLOYMENT, OWN_VALUES, SIDECARS, SWITCH, ask_helm, follow
 from plane import free_port, until
 from total_loss import expect_heartbeat, replace_all_pods, start_and_create_a_stream
 
-GUIDE = pathlib.Path(__file__).parents[2] / "docs/kubernetes.md"
 ACCOUNTS = {"SYS": {}, "APP": {"jetstream": True, "users": [{"user": "app", "password": "app"}]}}
-TOOLS = """
-namespace=$1 program=$2
-cd "$3" || exit
-kubectl() { command kubectl --namespace "$namespace" "$@"; }
-helm() { command helm --namespace "$namespace" "$@"; }
-metawatch() { "$program" "$@"; }
-"""
-
-
-async def follow_guide(site, heading, edit=lambda text: text):
-    """Runs the commands of a section. Each file that they create gets the system name, and is passed to `edit`."""
-    section = GUIDE.read_text().split(f"# {heading}\n")[1].split("\n#")[0]
-    commands = "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)).splitlines()
-    assert commands, heading
-    for command in commands:
-        site.note(command)
-        script = TOOLS + command.replace("nats/nats --version VERSION", CHART)
-        # `kubectl rollout status` would wait for ever if the guard blocked the rollout.
-        async with asyncio.timeout(600):
-            await site.plane.run("bash", "-c", script, "bash", site.name, os.environ["METAWATCH"], site.folder)
-        if created := re.search(r"> (\S+)$", command):
-            file = site.folder / created[1]
-            text = file.read_text().replace("<a unique name>", site.name)
-            file.write_text(edit(text.replace('METAWATCH_SYSTEM: ""', f"METAWATCH_SYSTEM: {site.name}")))
-
-
-def without_sidecars(values):
-    return values[: values.index("\npodTemplate:")]
 
 
 async def begin_without_the_user(site):
@@ -53,13 +25,9 @@ async def begin_without_the_user(site):
     await site.follow_chart_accounts()
     await until("servers without the user", lambda: accepted_by(site, 0))
     await site.kubectl("create", "secret", "generic", "metawatch", "--from-literal=password=metawatch")
-    own = site.folder / "own-values.yaml"
+    own = site.folder / OWN_VALUES
     own.write_text(await ask_helm(site, "values", "--output=yaml"))
     return own
-
-
-async def ask_helm(site, what, *words):
-    return await site.plane.run("helm", "get", what, "nats", "--namespace", site.name, *words)
 
 
 async def accepted_by(site, expected):
@@ -120,8 +88,8 @@ async def forwarders(site):
 
 async def switch_to_the_deployment(site):
     """Nobody is locked out or paged, the guard lets the rollout finish, and lost streams page afterwards."""
-    own = await begin_without_the_user(site)
-    await follow_guide(site, "Sidecars in the NATS chart")
+    await begin_without_the_user(site)
+    await follow(site, SIDECARS)
     await until("servers with the user", lambda: accepted_by(site, len(SERVERS)))
     await expect_watchers(site, 3)
     # Only the sidecars see this crash, so the Deployment's watchers can have it only from their state.
@@ -131,12 +99,13 @@ async def switch_to_the_deployment(site):
     await expect_watchers(site, 3)
     await until("three ready servers", site.all_ready)
     incidents = await past_incidents(site)
-    await site.install_guard()
+    await guide.install_guard(site)
+    await until("an open gate", site.gate_is_open)
     async with forwarders(site) as pages:
         old, rejected, began = set(site.uids().values()), rejections(site), time.monotonic()
-        await follow_guide(site, "Watchers without sidecars")
+        await follow(site, DEPLOYMENT)
         await expect_watchers(site, 5)
-        switch = asyncio.create_task(follow_guide(site, "Switching from sidecars"))
+        switch = asyncio.create_task(follow(site, SWITCH))
         try:
             while not switch.done():
                 await asyncio.wait([switch], timeout=1)
@@ -154,12 +123,10 @@ async def switch_to_the_deployment(site):
         assert rejections(site) == rejected and await accepted_by(site, len(SERVERS))
 
         # Later upgrades change nothing, whether they reuse the values or pass the files.
-        manifest, values = await ask_helm(site, "manifest"), site.folder / "metawatch-values.yaml"
-        values.write_text(without_sidecars(values.read_text()))
-        guard = await site.example("guard-values.yaml")
-        for flags in (["--reuse-values"], ["--values", own, "--values", values, "--values", "-"]):
-            await site.helm("upgrade", *flags, text=guard if "-" in flags else "")
-            assert await ask_helm(site, "manifest") == manifest, flags
+        manifest = await ask_helm(site, "manifest")
+        for command in ("helm upgrade nats nats/nats --version VERSION --reuse-values", guide.upgrade_command(site)):
+            await guide.paste(site, command)
+            assert await ask_helm(site, "manifest") == manifest, command
 
         await replace_all_pods(site, watchers=2)
         await start_and_create_a_stream(site)
@@ -170,10 +137,10 @@ async def add_and_remove_only_the_user(site):
     """Without its last part, nats-values.yaml adds the user for the Deployment, and an upgrade removes that user."""
     own = await begin_without_the_user(site)
     began = time.monotonic()
-    await follow_guide(site, "Sidecars in the NATS chart", without_sidecars)
+    await guide.add_only_the_user(site)
     await until("servers with the user", lambda: accepted_by(site, len(SERVERS)))
     assert sidecars(site) == 0
-    await follow_guide(site, "Watchers without sidecars")
+    await follow(site, DEPLOYMENT)
     await expect_watchers(site, 2)
 
     old = set(site.uids().values())

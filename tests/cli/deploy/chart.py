@@ -7,6 +7,7 @@ import json
 import os
 import pathlib
 import re
+import shlex
 import subprocess
 import sys
 import tempfile
@@ -101,13 +102,15 @@ for number, (name, own) in enumerate(ACCEPTED.items()):
 
 # The guide's two ways to do without sidecars, a flag and a shorter file, must leave only the user and its password.
 guide = (pathlib.Path(__file__).parents[3] / "docs/kubernetes.md").read_text()
-switch = re.search(r"--set podTemplate\S+", guide)[0].split()
+switch = shlex.split(re.search(r"--set '?podTemplate\S+", guide)[0])
 with tempfile.NamedTemporaryFile("w", suffix=".yaml") as shorter:
     shorter.write(pathlib.Path(VALUES).read_text().split("\npodTemplate:")[0])
     shorter.flush()
     own = ACCEPTED["lists of its own"]
     before, after = objects(helm(own, "-")), objects(helm(own, shorter.name, "-", system=None))
-assert objects(helm(own, VALUES, "-", flags=switch)) == after
+# The guide of 1.1.2 gave the second flag, which may still be in scripts and in the values of a release.
+for flags in (switch, ["--set", "podTemplate.addMetawatch=,addMetawatch="]):
+    assert objects(helm(own, VALUES, "-", flags=flags)) == after, flags
 assert [user["user"] for user in take_config(after)["accounts"]["$SYS"]["users"]] == ["metawatch"]
 server = after["StatefulSet", "nats"]["spec"]["template"]["spec"]["containers"][0]
 assert server["env"].pop()["name"] == "METAWATCH_PASSWORD"
