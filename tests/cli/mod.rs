@@ -12,6 +12,7 @@ mod manual;
 pub(crate) mod mutations;
 mod planned;
 pub(crate) mod releases;
+mod restore_script;
 mod usage;
 mod verdicts;
 mod version;

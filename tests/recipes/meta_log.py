@@ -21,6 +21,7 @@ SCRIPT = Path(__file__).resolve().parents[2] / "examples/deploy/restore-streams.
 # A server deletes its orphans 30 s after it has started.
 ORPHAN_WAIT = 45
 IDLE_CONSUMERS = tuple(f"idle{number}" for number in range(9))
+SKIPPING_STREAMS = tuple(f"SKIPPING{number}" for number in range(8))
 R3_FILE_STREAMS = tuple((kind, "file", 3) for kind in ("LIMITS", "JOBS", "KV"))
 CHECKSUMS = "find copies -type f -exec sha256sum {} + | sort"
 
@@ -63,11 +64,13 @@ async def fill_disks(operator: Operator, full: tuple[str, ...]) -> None:
     await until("the full disks disable JetStream", have_failed)
 
 
-async def reload_without_jetstream(operator: Operator) -> None:
+async def reload_without_jetstream(operator: Operator, is_lagging: bool = False) -> None:
     async def are_disabled() -> bool:
         return await disabled(operator) == set(ALL)
 
     await asyncio.sleep(20)
+    if is_lagging:
+        await lag_behind_skipped_messages(operator)
     for server in ALL:
         operator.servers.disable_jetstream(server)
     await until("the reload disables JetStream", are_disabled)
@@ -237,7 +240,7 @@ async def fail_and_recover(operator: Operator, full: tuple[str, ...] = ()) -> No
     async with busy(operator) as traffic:
         await add_idle_consumers(operator)
         await skip_a_last_message(operator)
-        await (fill_disks(operator, full) if full else reload_without_jetstream(operator))
+        await (fill_disks(operator, full) if full else reload_without_jetstream(operator, is_lagging=True))
         await expect_warning(operator)
         await traffic.pause()
         if not full or deletes_log_when_full(operator):
@@ -248,16 +251,39 @@ async def fail_and_recover(operator: Operator, full: tuple[str, ...] = ()) -> No
         await expect_positions(operator)
 
 
+async def create_filtered_interest_stream(operator: Operator, name: str) -> None:
+    """Its servers skip the sequence of any message that isn't on `NAME.wanted`."""
+    config = {"name": name, "subjects": [f"{name}.*"], "retention": "interest", "num_replicas": 3}
+    consumer = {"durable_name": "some", "ack_policy": "explicit", "filter_subject": f"{name}.wanted"}
+    await operator.application.insist(f"STREAM.CREATE.{name}", config)
+    await operator.application.insist(f"CONSUMER.DURABLE.CREATE.{name}.some", {"stream_name": name, "config": consumer})
+
+
 async def skip_a_last_message(operator: Operator) -> None:
     """Each server dates a skipped sequence itself, so these equal replicas end at different times."""
-    application = operator.application
-    config = {"name": "SKIPPED", "subjects": ["skipped.*"], "retention": "interest", "num_replicas": 3}
-    consumer = {"durable_name": "some", "ack_policy": "explicit", "filter_subject": "skipped.wanted"}
-    await application.insist("STREAM.CREATE.SKIPPED", config)
-    await application.insist("CONSUMER.DURABLE.CREATE.SKIPPED.some", {"stream_name": "SKIPPED", "config": consumer})
+    await create_filtered_interest_stream(operator, "SKIPPED")
     await asyncio.sleep(2)
     for subject in ("wanted", "unwanted"):
-        await publish(application, f"skipped.{subject}", b"message")
+        await publish(operator.application, f"SKIPPED.{subject}", b"message")
+
+
+async def lag_behind_skipped_messages(operator: Operator) -> None:
+    """Leaves s3 with a backlog of skipped sequences, which it dates after their leaders' last messages.
+
+    Each interest stream gets a burst in which few messages have a consumer, while s3 is paused as by a CPU limit.
+    """
+    s3 = operator.servers.processes["s3"]
+    for name in SKIPPING_STREAMS:
+        await create_filtered_interest_stream(operator, name)
+        await operator.let_lead("s1", "stream", name)
+    client = await nats.connect(operator.servers.urls[0], user="app", password="app")
+    s3.send_signal(signal.SIGSTOP)
+    for number in range(8000):
+        for name in SKIPPING_STREAMS:
+            await client.publish(f"{name}.{'unwanted' if number % 20 else 'wanted'}", b"message")
+    await asyncio.gather(*(client.request(f"{name}.wanted", b"message", 30) for name in SKIPPING_STREAMS))
+    await client.close()
+    s3.send_signal(signal.SIGCONT)
 
 
 async def take_a_backup(operator: Operator, stream: str, outdated_by: int) -> None:
