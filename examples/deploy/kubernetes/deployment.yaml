@@ -39,7 +39,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: metawatch }
       containers:
         - name: metawatch
-          image: metawatch:1.1.2
+          image: metawatch:1.1.3
           args: [run]
           env:
             # Required: the name of this NATS system in notifications, such as prod-east. It must be unique among your

@@ -13,7 +13,7 @@
 # A sidecar that cannot start makes its pod unready, which takes the server out of the Service. On a running release,
 # first upgrade with --set metawatch.addUser=false, and then without that flag once all pods are ready.
 metawatch:
-  image: metawatch:1.1.2
+  image: metawatch:1.1.3
   # Set to false to leave the server configuration unchanged.
   addUser: true
   # Environment variables for the sidecar. The Secret is mounted at /etc/metawatch.
