@@ -15,7 +15,7 @@ use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, LONG, Layout};
 use crate::tools;
 
-pub(crate) const VERSIONS: [&str; 2] = ["2.10.25", "2.15.1"];
+pub(crate) const VERSIONS: [&str; 2] = ["2.10.25", "2.15.4"];
 
 /// Starts servers with room for a million messages and a short lame duck grace period.
 pub(crate) async fn start(size: usize, version: &str) -> io::Result<Cluster> {

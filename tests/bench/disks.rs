@@ -20,7 +20,7 @@ use crate::figures::print_line;
 use crate::pager::Pager;
 use crate::tools::{self, Tool};
 
-const VERSIONS: [&str; 4] = ["2.10.25", "2.12.8", "2.14.6", "2.15.1"];
+const VERSIONS: [&str; 4] = ["2.10.25", "2.12.8", "2.14.6", "2.15.4"];
 /// How long the benchmark collects pages after it injects a fault.
 const WATCHED_FOR: Duration = Duration::from_secs(45);
 

@@ -84,7 +84,7 @@ options:
   --sidecars N   how many watchers `churn` runs [default: 1]
   --record FILE  where `churn` lets every epoch be recorded
   --percent N    the size of `stops` and `inventory` [default: 100]
-  --version V    their nats-server [default: 2.10.25 and 2.15.1]
+  --version V    their nats-server [default: 2.10.25 and 2.15.4]
   --against PATH another build of metawatch, with which `inventory` and `network LAYOUT` compare this one
   --jobs N       how many trials `network LAYOUT`, `topologies` and `host-faults` run at once [default: 4]
   --seed N       other random choices for `churn`, `network` and `stops` [default: 1]

@@ -31,7 +31,7 @@ use faults::Fault;
 use system::System;
 use workload::Kind;
 
-pub(crate) const VERSIONS: [&str; 4] = ["2.10.25", "2.12.8", "2.14.6", "2.15.1"];
+pub(crate) const VERSIONS: [&str; 4] = ["2.10.25", "2.12.8", "2.14.6", "2.15.4"];
 /// How many times the benchmark stops a server, for each nats-server version.
 const STOPS: usize = 50;
 /// How often a cluster that does not recover is replaced before the benchmark gives up.

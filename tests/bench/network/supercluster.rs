@@ -24,7 +24,7 @@ use judge::Outcome;
 pub(crate) use layout::Layout;
 use system::System;
 
-pub(crate) const VERSIONS: [&str; 2] = ["2.12.8", "2.15.3"];
+pub(crate) const VERSIONS: [&str; 2] = ["2.12.8", "2.15.4"];
 
 /// What to measure.
 pub(crate) struct Plan<'a> {

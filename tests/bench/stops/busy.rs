@@ -27,7 +27,7 @@ use crate::tools;
 use clients::Stream;
 use streams::Traffic;
 
-pub(crate) const VERSIONS: [&str; 3] = ["2.10.29", "2.12.8", "2.15.3"];
+pub(crate) const VERSIONS: [&str; 3] = ["2.10.29", "2.12.8", "2.15.4"];
 /// The durations of the two phases that only call `ok-to-stop` repeatedly: `[before the restarts, after the
 /// restarts]`.
 const CALM: [Duration; 2] = [Duration::from_secs(900), Duration::from_secs(90)];
