@@ -117,6 +117,7 @@ async def in_pod(operator: Operator, commands: str, server: str = "s3", fault: s
 
 
 async def restore_with_bad_archives(operator: Operator) -> None:
+    """`pod-restore` must leave the store unchanged if an archive is cut off, or lacks a stream or its messages."""
     servers = operator.servers
     first = block("write-error", "kubectl exec")
     last, save, replace = (block("pod-restore", text) for text in ("> s3-last", "> s3-disk", "rm -r"))
@@ -181,6 +182,7 @@ async def restore_every_pod(operator: Operator) -> None:
 
 
 async def rejoin_after_a_removal(operator: Operator) -> None:
+    """The server stops before its removal, because a running one can delete its replicas during it."""
     servers = operator.servers
     await operator.application.fill_archives()
     # A running server can apply the reassignment of its streams before it disables JetStream, which deletes them

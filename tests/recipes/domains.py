@@ -69,6 +69,7 @@ async def leaf_domain(hub: Servers) -> AsyncIterator[Servers]:
 
 
 async def remove_dead_peers_in_both_domains(operator: Operator) -> None:
+    """The servers of a hub and a leaf domain have the same names. Each removal must spare the other domain's peer."""
     hub = operator.servers
     await operator.add_server()
     positions = operator.application.expecting_positions(operator.streams("LIMITS")[0], except_on="s3")

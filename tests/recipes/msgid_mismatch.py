@@ -67,6 +67,7 @@ async def scale_down(operator: Operator, stream: Stream) -> None:
 
 
 async def break_and_repair(operator: Operator) -> None:
+    """Repairs a work queue and an interest stream whose consumers have the deliver policy `new`."""
     servers, application = operator.servers, operator.application
     await start_backlog_with_new_messages(operator, operator.streams("SWITCHED")[0])
     for stream in application.streams:

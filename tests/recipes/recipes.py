@@ -411,6 +411,7 @@ async def start_with_an_empty_store(operator: Operator) -> None:
 
 
 async def start_with_two_empty_stores(operator: Operator) -> None:
+    """Two of five servers crash, and start with empty stores and resolver directories."""
     dead = await operator.crash_two()
     async with operator.protecting_interest_streams():
         for name in dead:
@@ -420,6 +421,7 @@ async def start_with_two_empty_stores(operator: Operator) -> None:
 
 
 async def recover_from_one_store(operator: Operator) -> None:
+    """Two of three servers lose their stores just after more streams were created."""
     await operator.create_recent_streams()
     await operator.lose_stores("s2", "s3")
     await operator.save_surviving_store()
@@ -478,6 +480,7 @@ def rebuild_command(start: str, account: str, stream: str) -> str:
 
 
 async def rebuild_a_replica(operator: Operator) -> None:
+    """The replicas are healthy, so this shows what the procedure itself costs."""
     servers, application = operator.servers, operator.application
     # Without quotes, the shell would take this name for an empty variable.
     mqtt = "$MQTT_msgs"
@@ -497,6 +500,7 @@ async def rebuild_a_replica(operator: Operator) -> None:
 
 
 async def drop_stale_voters(operator: Operator) -> None:
+    """The streams have no stale voters, so this shows what the procedure itself costs."""
     async with operator.protecting_interest_streams():
         await operator.expect_equal_replicas()
         async with operator.protecting_consumers():
@@ -559,6 +563,7 @@ async def retire_with_leftovers(operator: Operator, repair: Callable[[Operator, 
 
 
 async def remove_a_dead_peer(operator: Operator) -> None:
+    """R1 consumers on the other servers must keep their positions. On 2.12.8, some lose them unless scaled up."""
     await operator.add_server()
     async with operator.application.expecting_positions(operator.streams("LIMITS")[0], except_on="s3"):
         await operator.servers.stop("s3", signal.SIGKILL)
@@ -571,6 +576,7 @@ async def remove_a_dead_peer(operator: Operator) -> None:
 
 
 async def remove_two_dead_peers(operator: Operator) -> None:
+    """Two of five servers crash, and are removed one after the other."""
     first, second = await operator.crash_two()
     async with operator.protecting_interest_streams():
         await operator.raise_surviving_consumers(first, second)
@@ -620,6 +626,7 @@ async def step_down(operator: Operator) -> None:
 
 
 async def bring_back_a_quorum(operator: Operator) -> None:
+    """Two of three servers crash and return, so nothing can protect an interest stream with memory storage."""
     for name in ("s2", "s3"):
         await operator.servers.stop(name, signal.SIGKILL)
     # Without a quorum, no stream can be edited.
@@ -629,6 +636,7 @@ async def bring_back_a_quorum(operator: Operator) -> None:
 
 
 async def rescue(operator: Operator) -> None:
+    """One server is left of three. Its quorum is lowered, and two new servers are added."""
     for name in ("s2", "s3"):
         await operator.servers.stop(name, signal.SIGKILL)
     await asyncio.sleep(25)
@@ -658,6 +666,7 @@ async def rescue(operator: Operator) -> None:
 
 
 async def recreate_consumers(operator: Operator) -> None:
+    """A power cut leaves consumers ahead of their R1 streams, which must keep whatever has survived."""
     servers, application = operator.servers, operator.application
     folders = [servers.store("s3") / "jetstream/APP/streams" / it.name / "msgs" for it in operator.streams()]
     sizes = {file: file.stat().st_size for folder in folders for file in folder.glob("*.blk")}
@@ -678,6 +687,7 @@ async def recreate_consumers(operator: Operator) -> None:
 
 
 async def rename_all_at_once(operator: Operator) -> None:
+    """The servers delete their streams under their new names, so the streams must be created again."""
     await operator.stop_all()
     for name in ALL:
         await operator.servers.start(name, f"new-{name}")
@@ -732,6 +742,7 @@ async def give_the_names_back(operator: Operator) -> list[str]:
 
 
 async def put_the_old_stores_back(operator: Operator) -> None:
+    """All servers start with empty stores, and then get their old ones back."""
     stores = [operator.servers.store(name) for name in ALL]
     await operator.stop_all()
     for store in stores:

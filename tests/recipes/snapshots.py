@@ -42,11 +42,13 @@ async def restore_snapshots(operator: Operator, order: tuple[str, ...]) -> None:
 
 
 async def start_the_newest_first(operator: Operator) -> None:
+    """Every new message must be kept, and the moved directory must have those of only the newest snapshot."""
     await restore_snapshots(operator, ("s3", "s1", "s2"))
     await operator.gate("--any")
 
 
 async def rebuild_the_replica_ahead(operator: Operator) -> None:
+    """The newest snapshot starts last. Its replica stays broken after a rebuild unless its Raft logs are moved too."""
     servers = operator.servers
 
     async def is_ahead() -> bool:

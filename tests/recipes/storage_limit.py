@@ -68,6 +68,7 @@ async def restart(operator: Operator, server: str) -> None:
 
 
 async def restart_each(operator: Operator, first: tuple[str, ...] = ()) -> None:
+    """Each server restarts with a higher limit. The servers in `first` fill up before the others, and so are behind."""
     await fill(operator, "file", first)
     operator.servers.limits["max_file_store"] = RAISED
     for server in reversed(ALL):
@@ -77,6 +78,7 @@ async def restart_each(operator: Operator, first: tuple[str, ...] = ()) -> None:
 
 
 async def reload_all(operator: Operator, storage: str) -> None:
+    """A reload raises the limit of every server."""
     await fill(operator, storage)
     operator.servers.limits[f"max_{storage}_store"] = RAISED
     operator.servers.reload_routes(ALL)
@@ -90,6 +92,7 @@ async def lower_max_bytes(operator: Operator) -> None:
 
 
 async def keep_less(operator: Operator) -> None:
+    """A lower `max_bytes` ends the outage without a restart."""
     await fill(operator, "file")
     await lower_max_bytes(operator)
 
@@ -219,6 +222,7 @@ async def restart_one_that_was_catching_up(operator: Operator) -> None:
 
 
 async def restart_five(operator: Operator) -> None:
+    """Five full servers restart with a higher limit."""
     await asyncio.gather(*(fill_server(operator, server) for server in FIVE))
     await wait_for_page(operator)
     await asyncio.sleep(25)
@@ -230,6 +234,7 @@ async def restart_five(operator: Operator) -> None:
 
 
 async def purge_beside_a_full_follower(operator: Operator) -> None:
+    """A follower ignores a purge because it is full, and then restarts."""
     await add_idle_stream(operator)
     for _ in range(100):
         await publish(operator.application, "IDLE", b"message")

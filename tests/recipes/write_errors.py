@@ -121,6 +121,7 @@ async def finish(operator: Operator) -> None:
 
 
 async def one_read_only_disk(operator: Operator, restores_only_r1: bool = False) -> None:
+    """A disk becomes read-only under R1 and R3 streams, and the whole store or only the R1 streams are put back."""
     await fail_and_save(operator, ("s3",))
     await operator.gate("s3 --keep-messages")
     r1_streams = tuple(f"jetstream/APP/streams/{stream.name}" for stream in operator.streams(replicas=1))
@@ -171,6 +172,10 @@ async def wait_for_catch_up(operator: Operator) -> None:
 async def several_read_only_disks(
     operator: Operator, disks: tuple[str, ...] = ("s3", "s2"), writes_meta_log: bool = False
 ) -> None:
+    """Beside R3 memory streams, this can need the last resort of a stop without an OK.
+
+    If all three disks fail and the copies aren't put back, even the R3 streams lose acknowledged messages on 2.15.
+    """
     broken = list(disks)
     await fail_and_save(operator, disks, writes_meta_log)
     has_memory_streams = any(stream.storage == "memory" for stream in operator.streams())
@@ -183,6 +188,7 @@ async def several_read_only_disks(
 
 
 async def all_writes_fail_briefly(operator: Operator) -> None:
+    """Every write fails for 2 seconds on all servers."""
     servers = operator.servers
     await prepare(operator)
     for limit in (0, resource.RLIM_INFINITY):
