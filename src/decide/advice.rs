@@ -102,6 +102,14 @@ fn restart(condition: &str) -> Advice {
     ))
 }
 
+/// States the rule for a removed server, whether it is running, frozen, partitioned or down.
+fn keep_removed_server_away() -> Advice {
+    instruct(
+        "a removed server must not reach the others with its old store, or it deletes the only copy of its R1 \
+         streams. If a server was removed, follow `metawatch explain rejoin` before you touch it or its network",
+    )
+}
+
 /// Advises a step-down of the meta leader. The `nats` command refuses to run while two meta groups respond, so
 /// the advice also names the runbook entry that has the request.
 fn step_down(action: &str, entry: &str) -> Advice {

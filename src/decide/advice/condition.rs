@@ -1,6 +1,6 @@
 //! Advice for a peer or group that works but needs attention, for example because its storage is filling up.
 
-use super::{Advice, instruct, raft, restart, run, step_down, store};
+use super::{Advice, instruct, keep_removed_server_away, raft, restart, run, step_down};
 use crate::base::name::printable;
 use crate::decide::check::CauseKind;
 
@@ -36,7 +36,7 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
         ],
         CauseKind::SizeDecreased => vec![
             instruct("if the removal was planned, no action is needed. This alert resolves by itself"),
-            store::keep_removed_server_away(),
+            keep_removed_server_away(),
         ],
         CauseKind::PendingHigh => vec![
             instruct(

@@ -1,6 +1,6 @@
 //! Advice on stores that are empty, broken or full.
 
-use super::{Advice, GroupCase, instruct, raft, run, run_metawatch};
+use super::{Advice, GroupCase, instruct, keep_removed_server_away, raft, run, run_metawatch};
 use crate::base::name::join_some;
 use crate::decide::check::CauseKind;
 use crate::decide::diagnosis::DiagnosisKind;
@@ -71,14 +71,6 @@ pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
              streams lose messages on it unless you first follow `metawatch explain interest`",
         ),
     ]
-}
-
-/// States the rule for a removed server, whether it is running, frozen, partitioned or down.
-pub(super) fn keep_removed_server_away() -> Advice {
-    instruct(
-        "a removed server must not reach the others with its old store, or it deletes the only copy of its R1 \
-         streams. If a server was removed, follow `metawatch explain rejoin` before you touch it or its network",
-    )
 }
 
 /// Warns that a server only seems to be behind if another replica has kept outdated messages.
