@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
-RELEASED = ROOT / "tests/data/releases/cf42833/api.txt"
+RELEASED = ROOT / "tests/data/releases/4902ce3/api.txt"
 # The one module that may get new items.
 GROWING = ("subscriber ", "subscriber::")
 # Stable programs cannot name the others, or do not depend on them.

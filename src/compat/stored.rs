@@ -52,7 +52,7 @@ fn restart_history_of_old_release_round_trips() {
 fn state_files_of_recent_releases_round_trip() {
     for release in [
         "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2", "be830ff", "0ae168f", "7b54c78",
-        "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833",
+        "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833", "4902ce3",
     ] {
         let file =
             |name: &str| read_to_string(path(&format!("releases/{release}/run.state.{name}"))).unwrap();

@@ -18,9 +18,10 @@ use super::{CommandOutput, finish, metawatch};
 use crate::core::recordings::read;
 use crate::support::{is_json_superset, path, pipeline};
 
-pub(crate) const RELEASES: [&str; 18] = [
+pub(crate) const RELEASES: [&str; 19] = [
     "ae79cf5", "56180db", "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2",
     "be830ff", "0ae168f", "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833",
+    "4902ce3",
 ];
 
 /// The public interface that other programs can depend on, as a set of text lines.
@@ -157,7 +158,7 @@ fn write_release_snapshot_of_commands() {
 fn events_match_all_released_schemas() {
     let released = [
         "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2", "be830ff", "0ae168f",
-        "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833",
+        "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833", "4902ce3",
     ]
     .map(|release| std::fs::read_to_string(path(&format!("releases/{release}/schema.json"))).unwrap());
     let replayed = super::run(&["replay", "-", "--format", "json", "--quiet"], &pause("7cbc2ad")).out;
@@ -165,7 +166,7 @@ fn events_match_all_released_schemas() {
     assert!(!all.is_empty());
     for release in [
         "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2", "be830ff", "0ae168f",
-        "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833",
+        "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833", "4902ce3",
     ] {
         let (_, stored) = open::<ReplicatedState>(&format!("releases/{release}/run.state"));
         all.extend(stored["waiting"].as_array().unwrap().iter().cloned());
