@@ -56,7 +56,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("docker ", "needs a daemon; the test of the image runs the same program"),
     ("METAWATCH_PASSWORD=secret docker ", "needs images of others"),
     ("kubectl ", "needs a cluster"),
-    ("(printf 'apiVersion", "needs a cluster; the tests of what is deployed check what it makes"),
+    ("password=", "belongs to the `kubectl` command after it"),
     (
         "echo METAWATCH_ALERTMANAGER=",
         "changes the host; the tests of what is deployed look at the same files",
@@ -180,7 +180,8 @@ async fn documented_commands_succeed() {
         for command in commands(&file) {
             // Drop the rest of the pipeline if it would modify the host or a Kubernetes cluster.
             let pipe = [" | sudo ", " | kubectl ", " | helm "].iter().find_map(|pipe| command.find(pipe));
-            let command = &command[..pipe.unwrap_or(command.len())];
+            // Each command of a chain runs on its own here.
+            let command = command[..pipe.unwrap_or(command.len())].trim_end_matches(" &&");
             if command == "echo $?" || ELSEWHERE.iter().any(|(start, _)| command.starts_with(start)) {
                 continue;
             }

@@ -94,7 +94,7 @@ async fn quick_start_delivers_crash_notification() {
     let explain = format!("metawatch explain META_001 {}", page["cause"]["kind"].as_str().unwrap());
     let output = shell(dir.path(), &contexts, &explain).output().unwrap();
     assert!(
-        String::from_utf8_lossy(&output.stdout).contains("Start the server with the same name"),
+        String::from_utf8_lossy(&output.stdout).contains("start the server with the same name"),
         "{output:?}"
     );
 }
