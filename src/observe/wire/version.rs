@@ -81,8 +81,8 @@ pub(crate) fn full_disk_deletes_meta_log(text: &str) -> bool {
 }
 
 /// Whether a server of this version can delete its replica of a stream when it starts, if an application has declared
-/// that stream again. The declaration changes the creation time, which a meta snapshot then makes it take for a new
-/// stream. We measured that on both versions, and nats-server's pull request 8449 fixed it.
+/// that stream again. The declaration changes the creation time, so the stream looks new in a meta snapshot. We
+/// measured that on both versions, and nats-server's pull request 8449 fixed it.
 pub(crate) fn deletes_redeclared_streams(text: &str) -> bool {
     matches!(numbers(text), Some((2, 12, 14) | (2, 14, 4)))
 }

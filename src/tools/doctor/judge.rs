@@ -154,7 +154,7 @@ pub fn versions(servers: &[ServerView]) -> Option<Item> {
     })
 }
 
-/// The versions from which on none of the bugs below occurs.
+/// These versions and later ones have none of the three bugs below.
 const UPGRADE: &str = "upgrade to nats-server 2.14.5 or later (on 2.12, to 2.12.15 or later)";
 
 /// Reports the servers whose nats-server version can deadlock during a full health check. metawatch skips
