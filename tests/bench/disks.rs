@@ -2,7 +2,6 @@
 //! disk. It uses default flags and a real Alertmanager.
 
 use std::io::{self, Write};
-use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, os};
 
@@ -12,7 +11,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::cluster::application::Application;
-use crate::cluster::disk::{Disk, succeeds};
+use crate::cluster::disk::Disk;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout};
@@ -63,12 +62,8 @@ async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String>
     let dir = tempfile::tempdir()?;
     let disk =
         Disk::new(dir.path()).ok_or_else(|| io::Error::other("cannot mount a disk: this needs root"))?;
-    let mut cluster = Cluster::start(Layout::cluster(3).version(Some(version)).proxied()).await?;
-    let app = Application(cluster.client("app").await?);
-    app.request_with_retry("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await?;
-    let victim = cluster.names().into_iter().find(|name| cluster.stream_dir(name, "LOGS").exists());
-    let victim = victim.ok_or_else(|| io::Error::other("no server has the stream"))?;
-    move_store(&mut cluster, &victim, &disk).await?;
+    let victim = "s1".to_owned();
+    let mut cluster = start(version, &victim, &disk).await?;
     let leader = loop {
         match cluster.leader().await? {
             leader if (leader == victim) == leads => break leader,
@@ -113,12 +108,20 @@ async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String>
     Ok(format!("{seconds} | {}", texts.join(" / ")))
 }
 
-/// Restarts a server with its store on this disk.
-async fn move_store(cluster: &mut Cluster, server: &str, disk: &Disk) -> io::Result<()> {
-    cluster.stop(server).await?;
-    let store = cluster.dir().join(server).join("js");
-    succeeds(Command::new("mv").arg(&store).arg(disk.dir()))?;
-    os::unix::fs::symlink(disk.dir().join("js"), store)?;
-    cluster.boot(server)?;
-    cluster.wait_until_healthy().await
+/// Starts a cluster in which `victim` has its store on this disk, and holds an R1 stream.
+async fn start(version: &str, victim: &str, disk: &Disk) -> io::Result<Cluster> {
+    let extra = "server_tags: [$server_name]\n".to_owned();
+    let layout = Layout { extra, ..Layout::cluster(3).version(Some(version)).proxied() };
+    // Moving the store later would need a restart, after which 2.10.25 can stay out of contact with the leader.
+    let cluster = Cluster::start_with(layout, |dir| {
+        let store = tempfile::tempdir_in(disk.dir())?.keep();
+        fs::create_dir(dir.join(victim))?;
+        os::unix::fs::symlink(store, dir.join(victim).join("js"))
+    })
+    .await?;
+    let stream = json!({"name": "LOGS", "placement": {"tags": [victim]}});
+    Application(cluster.client("app").await?)
+        .request_with_retry("$JS.API.STREAM.CREATE.LOGS", &stream)
+        .await?;
+    Ok(cluster)
 }

@@ -21,7 +21,7 @@ pub mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
@@ -70,9 +70,18 @@ impl Cluster {
     /// On 2.10, the servers that connect first sometimes form a group and exclude the others for minutes. In
     /// that case, the whole system is started again.
     pub async fn start(layout: Layout) -> io::Result<Self> {
+        Self::start_with(layout, |_| Ok(())).await
+    }
+
+    /// Like [`Self::start`], but calls `before_boot` with the directory of each attempt.
+    pub async fn start_with(
+        layout: Layout,
+        before_boot: impl Fn(&Path) -> io::Result<()>,
+    ) -> io::Result<Self> {
         let mut tries = 0;
         loop {
             let mut cluster = Self::prepare(layout.clone()).await?;
+            before_boot(cluster.dir.path())?;
             for name in cluster.names() {
                 cluster.boot(&name)?;
             }
