@@ -157,6 +157,7 @@ async def restore_with_bad_archives(operator: Operator) -> None:
 async def restore_every_pod(operator: Operator) -> None:
     """The latest messages of the R3 streams are only in the copies, so step 5 must accept each of them."""
     servers, broken = operator.servers, list(ALL)
+    first = block("write-error", "kubectl exec")
     last, save, replace = (block("pod-restore", text) for text in ("> s3-last", "> s3-disk", "rm -r"))
 
     async def run(commands: str, server: str) -> None:
@@ -164,13 +165,24 @@ async def restore_every_pod(operator: Operator) -> None:
         if not has_succeeded:
             raise Failed(f"a complete copy of {server} was refused:\n{output}")
 
+    async def take_final_copy(server: str) -> None:
+        """A file that was being written when the disk failed can become unreadable later, which step 2 allows for."""
+        has_succeeded, output = await in_pod(operator, last, server)
+        if not has_succeeded and "Input/output error" in output:
+            operator.notes.append(f"the final copy of {server} failed, so the earlier one was used")
+            await servers.run(f"cp {server}.tgz {server}-last.tgz")
+        elif not has_succeeded:
+            raise Failed(f"the final copy of {server} has failed:\n{output}")
+
     async with busy(operator) as traffic:
         await fail_and_save(operator, ALL)
+        for server in ALL:
+            await run(first, server)
         await traffic.pause()
         while broken:
             # The short-lived consumers write to the meta log, which takes the meta group down too.
             server = await choose(operator, broken, has_last_resort=True)
-            await run(last, server)
+            await take_final_copy(server)
             await servers.stop(server)
             await asyncio.to_thread(Disk(servers.store(server)).repair)
             await run(save, server)
