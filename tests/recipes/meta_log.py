@@ -367,9 +367,12 @@ async def ignore_the_warning(operator: Operator) -> None:
     acknowledged = sum(len(numbers) for it in application.streams for numbers in it.acknowledged.values())
     unread = sum(sum(it.lost().values()) for it in application.streams)
     operator.notes.append(f"the restart deleted every stream: {acknowledged} messages acknowledged, {unread} missing")
-    application.forget()
     for stream in operator.streams():
         stream.is_paused = True
+    # The restart can also form a group of two, which has no room for R3 streams.
+    await form_an_empty_group(operator)
+    application.forget()
+    for stream in operator.streams():
         await application.create(stream)
         stream.is_paused = False
 
