@@ -1,6 +1,7 @@
 """Counts the pages for lost streams, META_105 and META_109, and fails if one is false or missing.
 
-A workload restarts healthy servers at random while an application creates and deletes streams, so it must never page.
+A workload restarts healthy servers at random while an application creates and deletes streams, so any page is false.
+Without permanent streams, some are expected: see docs/limits.md.
 An outage follows a script, and must page once if it loses the streams.
 """
 
