@@ -5,8 +5,7 @@ updates:
     schedule:
       interval: weekly
     groups:
-      # The NATS client gets its own pull requests, because its types are part of our API. When you raise its
-      # upper bound, keep the lower one: see docs/internals/api.md.
+      # The NATS client gets its own pull requests, because it decides how a watcher fails over.
       dependencies:
         patterns: ["*"]
         exclude-patterns: [async-nats]
