@@ -23,11 +23,13 @@ use crate::decide::check::{
 use crate::decide::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::decide::health_requests::HealthRequests;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
+use crate::decide::lost_data::describe_doubt;
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_explanations::WatcherExplanations;
+use crate::decide::watcher_report::KnownGroup;
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::LastGateReports;
-use crate::observe::inventory::Inventories;
+use crate::observe::inventory::{Doubt, Inventories, is_too_large};
 use crate::observe::view::{self, AlertedGroup, ClusterView, History, HistoryTimes, SavedHistory};
 use crate::observe::view::{RemarkKind, RemarkScope, Remarks};
 use crate::observe::wire::has_raftz;
@@ -146,7 +148,9 @@ impl Pipeline {
             explanations,
             system_name: self.system.name().map(str::to_owned),
             planned_grace: self.planned_grace,
+            keeps_inventory: self.keeper.options.every.is_some(),
         };
+        result.warn_of_orphans(self.keeper.inventories());
         self.explain_open_quorum_alerts(&mut result);
         result
     }
@@ -664,9 +668,31 @@ pub(crate) struct EpochResult {
     pub(crate) system_name: Option<String>,
     /// For how long an announced stop is only a warning.
     pub(crate) planned_grace: Option<Duration>,
+    /// Whether the inventory is enabled.
+    pub(crate) keeps_inventory: bool,
 }
 
 impl EpochResult {
+    /// Returns the meta groups as a watcher reports them to commands.
+    pub(crate) fn known_groups(&self) -> Vec<KnownGroup> {
+        let view = &self.step.view;
+        KnownGroup::all_of(view, (self.keeps_inventory && !is_too_large(view)).then_some(&self.assets))
+    }
+
+    /// Adds a warning for each group whose servers may be about to delete their streams as orphans. Without a leader,
+    /// they delete nothing, and must be started instead.
+    pub(crate) fn warn_of_orphans(&mut self, inventories: &Inventories) {
+        let now_ns = self.step.view.epoch.closed.wall_ns();
+        for (key, inventory) in inventories {
+            let Some(group) = self.step.view.group(key).filter(|group| group.led) else { continue };
+            if inventory.doubt(group, now_ns) == Some(Doubt::Orphans) {
+                let text = describe_doubt(Doubt::Orphans, group);
+                self.remarks.add(RemarkKind::Warning, RemarkScope::Group(key.clone()), text);
+                self.remarks.list_in(&mut self.step.view);
+            }
+        }
+    }
+
     /// Adds a warning or note about the whole system.
     pub(crate) fn remark(&mut self, kind: RemarkKind, text: String) {
         self.remarks.add(kind, RemarkScope::System, text);

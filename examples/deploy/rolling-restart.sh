@@ -12,10 +12,11 @@
 #   WAIT=600              timeout for each step, in seconds
 #   STRICT=1              refuse to restart a server that holds R1 or R2 streams or consumers,
 #                         or more messages of a stream than every other replica
-#   KEEP_MESSAGES=0       allow the loss of R1 streams and consumers with memory storage
+#   KEEP_MESSAGES=0       accept that a restart loses messages, as in R1 streams with memory storage
 #   IGNORE='LAB APP/TMP'  accounts and streams that may lose their quorum or their messages
-#
-# Interest streams can lose messages in a restart, so read `metawatch explain interest` first.
+#   ACCEPT_DIFFERENCE='APP/EVENTS'
+#                         streams whose replica with the most messages may restart
+#   NEXT_VERSION=2.14.5   the nats-server version that COMMAND starts, if that is an upgrade
 #
 # The script exits at the first step that fails. It takes no lock, so don't run it twice at the same time.
 set -euf
@@ -50,12 +51,15 @@ ok_to_stop() {
   for ignored in ${IGNORE:-}; do
     set -- "$@" "--ignore=$ignored"
   done
-  metawatch ok-to-stop "$@" -- "$name"
+  for accepted in ${ACCEPT_DIFFERENCE:-}; do
+    set -- "$@" "--accept-difference=$accepted"
+  done
+  metawatch ok-to-stop "$@" ${NEXT_VERSION:+"--next-version=$NEXT_VERSION"} -- "$name"
 }
 
-strict='' keep=''
+strict='' keep=false
 if is_on "${STRICT:-0}"; then strict=1; fi
-if is_on "${KEEP_MESSAGES:-1}"; then keep=1; fi
+if is_on "${KEEP_MESSAGES:-1}"; then keep=true; fi
 
 # Prints the server's ID, which changes on every start. Prints nothing unless exactly one server has that name.
 id_of() {
@@ -71,10 +75,10 @@ for server; do
   # Another server could fail while we fetch the ID, so check again immediately before the restart.
   deadline=$(($(date +%s) + limit))
   while :; do
-    ok_to_stop "$server" --wait "${limit}s" ${strict:+--strict} ${keep:+--keep-messages}
+    ok_to_stop "$server" --wait "${limit}s" ${strict:+--strict} --keep-messages="$keep"
     before=$(id_of "$server")
     [ -n "$before" ] || fail "$server stopped responding"
-    if ok_to_stop "$server" ${strict:+--strict} ${keep:+--keep-messages} >/dev/null; then break; fi
+    if ok_to_stop "$server" ${strict:+--strict} --keep-messages="$keep" >/dev/null; then break; fi
     [ "$(date +%s)" -lt "$deadline" ] || fail "$server was not restarted, because it did not stay safe to stop"
   done
   echo "restarting $server"
@@ -87,7 +91,8 @@ for server; do
   done
 done
 
+# No restart follows, so this only waits for the replicas to catch up.
 for server; do
-  ok_to_stop "$server" --wait "${limit}s" >/dev/null || fail "all servers have restarted, but may not have caught up. Run: metawatch ok-to-stop $server"
+  ok_to_stop "$server" --wait "${limit}s" --keep-messages=false >/dev/null || fail "all servers have restarted, but may not have caught up. Run: metawatch ok-to-stop $server"
 done
 echo "done: all listed servers have restarted, and ok-to-stop passes for each"

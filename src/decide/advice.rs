@@ -23,7 +23,7 @@ pub(crate) use caution::Caution;
 pub use group::{GroupCase, for_disagreement, for_group};
 #[cfg(test)]
 pub(crate) use meta_log::restart_warning;
-pub(crate) use meta_log::{may_all_be_disabled, note_for_former_peer, note_without_a_group};
+pub(crate) use meta_log::{may_all_be_disabled, note_without_a_group};
 pub use peer::{PeerCase, for_peer};
 pub(crate) use probable_cause::{AdviceContext, for_check_result};
 

@@ -28,12 +28,14 @@ pub(super) fn describe_replica(server: &str, state: ReplicaState) -> String {
         ReplicaState::InSync => "is current",
         ReplicaState::Offline => "is offline",
         ReplicaState::Missing => "has not created its replica",
+        ReplicaState::AccountDisabled => "stopped its replica when the account lost JetStream",
         ReplicaState::NoRaftNode => "is not running a Raft node for it",
         ReplicaState::WriteFailed => "cannot write its replica",
         ReplicaState::Stopped => "has stopped its Raft node for it, possibly after a failed write",
         ReplicaState::Full => "is at its storage limit",
         ReplicaState::Behind => "is behind",
         ReplicaState::Gap => "is missing messages that another replica has",
+        ReplicaState::Replaying => "is still catching up with its Raft log",
         ReplicaState::Lagging => "is not keeping up with the leader",
         ReplicaState::Leaderless => return "it has no leader".to_owned(),
     };
@@ -46,10 +48,10 @@ pub(super) fn with_error(text: String, error: Option<&Arc<str>>) -> String {
 }
 
 /// Returns one sentence for each reason why health checks could not be obtained, naming the affected servers.
-pub(crate) fn describe_unchecked<'a>(servers: impl Iterator<Item = (String, &'a str)>) -> Vec<String> {
-    let mut by_reason = BTreeMap::<&str, BTreeSet<String>>::new();
+pub(crate) fn describe_unchecked(servers: impl Iterator<Item = (String, impl Into<String>)>) -> Vec<String> {
+    let mut by_reason = BTreeMap::<String, BTreeSet<String>>::new();
     for (name, why) in servers {
-        by_reason.entry(why).or_default().insert(name);
+        by_reason.entry(why.into()).or_default().insert(name);
     }
     let text = |(why, names)| format!("cannot check {} for write errors: {why}", join_some(names));
     by_reason.into_iter().map(text).collect()

@@ -63,6 +63,7 @@ pub use finding::{Finding, Measure, Problem, Unit};
 pub(crate) use headline::offline;
 pub(crate) use meta_006::{conclude_early, is_quorum_still_lost};
 pub(crate) use meta_107::broken_assets;
+pub(crate) use meta_109::lost_messages;
 pub(crate) use probable_cause::ProbableCause;
 pub(crate) use site::Site;
 
@@ -367,6 +368,7 @@ pub(crate) const ROUTE_MISSING: &Check = &meta_104::CHECK;
 
 /// META_107, which reports streams that are broken on running servers.
 pub(crate) const ASSETS_BROKEN: &Check = &meta_107::CHECK;
+pub(crate) const MESSAGES_LOST: &Check = &meta_109::CHECK;
 
 /// Whether this is the check that shows which peers are offline.
 pub fn is_about_peers_online(check: &Check) -> bool {

@@ -127,7 +127,7 @@ pub(crate) struct AssetReport {
     pub(crate) online: BTreeSet<PeerId>,
     /// The peers that did not list their streams but are not known to be offline, with their names.
     pub(crate) unresponsive: BTreeMap<PeerId, String>,
-    inventory: Inventory,
+    pub(crate) inventory: Inventory,
     labels: BTreeMap<PeerId, String>,
     /// Whether the output may include the names of streams and consumers.
     names: bool,

@@ -6,9 +6,9 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::base::name::{printable, thousands};
-use crate::base::stamp::between;
 use crate::observe::asset_snapshot::AssetKey;
-use crate::observe::inventory::{Inventory, LOSS_SHOWN, LostStream, MessageLoss};
+use crate::observe::inventory::{Doubt, Inventory, LostStream};
+use crate::observe::view::GroupView;
 
 /// A stream that has lost messages or is gone, or a consumer that is ahead of its stream.
 #[derive(Clone, Debug, Serialize)]
@@ -25,9 +25,23 @@ pub(crate) struct LostData {
     pub(crate) reason: String,
 }
 
-/// Returns the message losses that are recent enough to report, oldest first.
-pub(crate) fn recent(inventory: &Inventory, now_ns: i64) -> impl Iterator<Item = &MessageLoss> {
-    inventory.losses.iter().filter(move |loss| between(loss.found_ns, now_ns) < LOSS_SHOWN)
+/// Says why the inventory doesn't rule out a loss. The text names no stream.
+pub(crate) fn describe_doubt(doubt: Doubt, group: &GroupView) -> String {
+    let key = &group.key;
+    match doubt {
+        Doubt::Orphans => format!(
+            "the streams of meta group {key} have not started since the servers restarted, and may be deleted as \
+             orphans. Don't restart or reload yet. If this lasts, see `metawatch explain meta-log`"
+        ),
+        Doubt::Loss => format!("streams in meta group {key} have lost messages. See `metawatch impact`"),
+        Doubt::Unmeasured(peer) => {
+            format!(
+                "the watcher has yet to check whether {} came back with its streams",
+                group.label_of(peer)
+            )
+        }
+        Doubt::Suspected => format!("the watcher is checking whether streams in meta group {key} were lost"),
+    }
 }
 
 /// Describes how a stream lost its messages or disappeared.
@@ -40,6 +54,10 @@ pub(crate) fn describe_lost_stream(stream: &LostStream) -> String {
         }
         None if stream.was_orphan => {
             "it was deleted or replaced after a restart, probably because the meta log was lost".to_owned()
+        }
+        None if stream.lost_its_account => "its account was removed or has expired".to_owned(),
+        None if stream.lost_its_server => {
+            "its server was removed, and no other server has taken it over".to_owned()
         }
         None if stream.in_full_restart => {
             "it was missing after all servers restarted, and no deletion was seen".to_owned()
@@ -67,19 +85,20 @@ pub(crate) fn list(inventory: &Inventory) -> Vec<LostData> {
         consumer: key.consumer.as_deref().map(str::to_owned),
         reason,
     };
-    let streams = recent(inventory, inventory.taken_ns).flat_map(|loss| &loss.named).filter_map(|lost| {
-        // The account's name is read from the saved label, because the inventory forgets an account once its
-        // last stream is gone.
-        let (name, stream) = lost.label.rsplit_once('/')?;
-        let account = lost.account.as_deref().unwrap_or(name);
-        Some(LostData {
-            account: account.to_owned(),
-            account_name: (name != account).then(|| name.to_owned()),
-            stream: stream.to_owned(),
-            consumer: None,
-            reason: describe_lost_stream(lost),
-        })
-    });
+    let streams =
+        inventory.recent_losses(inventory.taken_ns).flat_map(|loss| &loss.named).filter_map(|lost| {
+            // The account's name is read from the saved label, because the inventory forgets an account once its
+            // last stream is gone.
+            let (name, stream) = lost.label.rsplit_once('/')?;
+            let account = lost.account.as_deref().unwrap_or(name);
+            Some(LostData {
+                account: account.to_owned(),
+                account_name: (name != account).then(|| name.to_owned()),
+                stream: stream.to_owned(),
+                consumer: None,
+                reason: describe_lost_stream(lost),
+            })
+        });
     let mut list: Vec<LostData> = streams.collect();
     for (stream, behind) in inventory.consumers_ahead.iter() {
         list.extend(behind.consumers.iter().map(|(name, delivered)| {

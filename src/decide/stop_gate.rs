@@ -2,13 +2,14 @@
 //! the newest message but is missing older ones.
 //!
 //! Suppose that a rolling restart stops s2 while s1 is still catching up. Two of three servers are running,
-//! but an R3 stream has only one replica in sync. To prevent that, an OK means four things:
+//! but an R3 stream has only one replica in sync. To prevent that, an OK means five things:
 //!
 //! 1. The remaining servers can reach each other, can store messages, and keep a quorum in sync for the meta
 //!    group and for each asset with three or more replicas.
 //! 2. As far as message counts can show, none of them is missing data that a stopping server holds.
-//! 3. They all responded at most 2 s before the OK, in every meta group.
-//! 4. No running watcher has an alert that blocks the stop.
+//! 3. The stopping servers' restart is not known to lose messages.
+//! 4. The remaining servers all responded at most 2 s before the OK, in every meta group.
+//! 5. No running watcher has an alert that blocks the stop, or is still looking for lost messages.
 //!
 //! [`EvidenceCollector`] chooses the requests, and the shell or a simulation sends them. The resulting
 //! [`GateEvidence`] yields a [`GateDecision`], which lists each kind of evidence with its age, or with the
@@ -23,6 +24,9 @@ mod evidence;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fixture;
 mod members;
+mod outsiders;
+mod remembered;
+mod restart_loss;
 mod routes;
 mod snapshots;
 
@@ -33,6 +37,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) use collector::{EvidenceCollector, GateRequest, Polls, SNAPSHOT_INTERVAL};
 pub(crate) use decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision, RemainingQuorum, Safety};
 pub(crate) use evidence::{GateEvidence, WatcherResponse};
+pub(crate) use outsiders::{DoomedServer, StandaloneServers};
+pub(crate) use remembered::KnownGaps;
+pub(crate) use restart_loss::{RestartLoss, Upgrade};
 
 use crate::base::name::{Name, PeerId, join_some, printable};
 use crate::observe::view::{ClusterView, GroupView, Part, PeerView};
@@ -41,7 +48,7 @@ use crate::observe::view::{ClusterView, GroupView, Part, PeerView};
 const REPLICATED: usize = 3;
 
 /// The stop to evaluate. This is also the JSON payload of a request on `<prefix>.ok-to-stop`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct StopRequest {
     /// The names of the servers that would stop together.
@@ -51,12 +58,24 @@ pub(crate) struct StopRequest {
     /// The name of the servers' meta group. If it is `None`, a server name matches servers in every group.
     pub(crate) group: Option<String>,
     /// Whether to also refuse a stop that interrupts an R1 or R2 stream or consumer, or if a stopping replica
-    /// has more messages than every remaining one.
+    /// has more messages than every remaining one, even if nobody seems to need them.
     pub(crate) strict: bool,
-    /// Whether to refuse the stop if all replicas of a stream or consumer with memory storage would stop.
+    /// Whether to refuse the stop if the restart itself would lose messages or a consumer's position.
     pub(crate) keep_messages: bool,
     /// The accounts, or streams as `ACCOUNT/STREAM`, that never block the stop.
     pub(crate) ignore: Vec<String>,
+    /// The accounts or streams whose replica with the most messages may stop.
+    pub(crate) accept_difference: Vec<String>,
+    /// The version of nats-server with which the servers will start again, if that is another one.
+    pub(crate) next_version: Option<String>,
+}
+
+impl Default for StopRequest {
+    fn default() -> Self {
+        let (servers, ignore, accept_difference) = Default::default();
+        let (any, group, strict, next_version) = Default::default();
+        Self { servers, any, group, strict, keep_messages: true, ignore, accept_difference, next_version }
+    }
 }
 
 impl StopRequest {

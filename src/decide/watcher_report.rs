@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::check::Site;
+use super::impact::{AssetReport, AssetReports};
 use super::open_alert::OpenAlert;
 use crate::base::code;
 use crate::base::name::{Name, join_some};
@@ -41,6 +42,19 @@ pub(crate) struct KnownGroup {
     /// this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unreachable: Option<Site>,
+    /// Absent if the watcher keeps no inventory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) inventory: Option<InventoryState>,
+}
+
+/// Whether a watcher's inventory can vouch for the streams of a meta group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum InventoryState {
+    /// Every running peer has listed its streams, and nothing is wrong with them or in doubt.
+    Settled,
+    #[serde(other)]
+    Unsettled,
 }
 
 /// The meta groups that a watcher knows, but that did not respond to the command.
@@ -54,12 +68,22 @@ pub(crate) struct UnreachableGroups {
 }
 
 impl KnownGroup {
-    pub(crate) fn all_of(view: &ClusterView) -> Vec<Self> {
+    /// `assets` is `None` if the watcher keeps no inventory.
+    pub(crate) fn all_of(view: &ClusterView, assets: Option<&AssetReports>) -> Vec<Self> {
+        let state = |reports: &AssetReports, group: &GroupView| {
+            let is_clear = |it: &AssetReport| it.inventory.is_all_clear(group, view.epoch.closed.wall_ns());
+            if reports.get(&group.key).is_some_and(is_clear) {
+                InventoryState::Settled
+            } else {
+                InventoryState::Unsettled
+            }
+        };
         let known = |group: &GroupView| Self {
             name: group.key.clone(),
             domain: group.domain.clone(),
             answering: group.answering,
             unreachable: (!group.heard).then(|| Site::of(group)),
+            inventory: assets.map(|reports| state(reports, group)),
         };
         view.groups.iter().take(GROUPS_MAX).map(known).collect()
     }
@@ -69,6 +93,17 @@ impl WatcherReport {
     /// Gives the groups the names that they have in a command's view.
     pub(crate) fn named_as_in(self, view: &ClusterView) -> Self {
         GroupNames::new(&self.groups, view).rename_report(self)
+    }
+
+    pub(crate) fn keeps_inventory(&self) -> bool {
+        self.groups.iter().any(|group| group.inventory.is_some())
+    }
+
+    /// Whether the watcher's inventory vouches for the streams of every group in the view.
+    pub(crate) fn vouches_for(&self, view: &ClusterView) -> bool {
+        let settled = self.groups.iter().filter(|it| it.inventory == Some(InventoryState::Settled));
+        let settled: BTreeSet<&Name> = settled.map(|it| &it.name).collect();
+        view.groups.iter().all(|group| settled.contains(&group.key))
     }
 
     /// Returns the groups of which no peer responds to the watcher.

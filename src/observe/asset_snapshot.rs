@@ -17,7 +17,7 @@ mod sample;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(super) use counts::{ReplicaCounts, StreamSample};
+pub(super) use counts::{Backlog, ReplicaCounts, StreamSample};
 pub(crate) use faults::{FaultReports, HealthCheck, ReplicaFault};
 pub(crate) use health_plan::HealthPlan;
 pub(crate) use reply::{ApiReply, AssetListReply, Gateways};
@@ -56,6 +56,8 @@ pub(crate) struct AssetSnapshot {
     pub(crate) voters: BTreeMap<Arc<str>, BTreeMap<Box<str>, usize>>,
     /// The Raft groups in which each server is an observer, which votes but cannot become leader.
     pub(crate) observers: BTreeMap<PeerId, BTreeSet<Box<str>>>,
+    /// The Raft groups in which each server is fetching missed entries from the leader.
+    pub(crate) catching_up: BTreeMap<PeerId, BTreeSet<Box<str>>>,
     /// The error message of the last failed `RAFTZ` request.
     pub(crate) raftz_failure: Option<String>,
     /// The `HEALTHZ` results for streams that a server was expected to list, but didn't.
@@ -98,6 +100,8 @@ pub(crate) struct ReachedLimits {
 pub(crate) enum UnlistedStreamHealth {
     /// The stream was deleted or moved, and is no longer assigned to the server.
     Unassigned,
+    /// The stream is assigned to the server, but its account has been removed or has expired.
+    UnknownAccount,
     /// The server did not return 404, so the stream may still be assigned to it. Holds the error, if any.
     Assigned(Option<String>),
 }
@@ -116,17 +120,20 @@ pub(crate) struct Asset {
     /// When a stream was created, and when it was listed, by the clocks of the servers.
     pub(super) created_ns: i64,
     pub(super) listed_ns: i64,
+    /// When any replica of a stream last stored a message, by the clocks of the servers.
+    pub(super) newest_ns: i64,
     /// The backlog of each consumer, if this is a replicated stream with interest or work queue retention.
     /// `consumer_filters` holds each consumer's filter subjects, separated by spaces.
     pub(super) backlogs: Backlogs,
     pub(super) consumer_filters: BTreeMap<Arc<str>, Box<str>>,
+    /// Which of the consumers in `backlogs` are durable.
+    pub(super) durable_consumers: BTreeSet<Arc<str>>,
     /// The stream's message counts in each sample that was taken after the snapshot.
     pub(super) samples: Vec<StreamSample>,
 }
 
-/// The number of pending and unacknowledged messages of each consumer, as its leader reports it. Includes
-/// ephemeral consumers.
-pub(super) type Backlogs = BTreeMap<Arc<str>, u64>;
+/// The backlog of each consumer, including the ephemeral ones; `None` if its leader did not report it.
+pub(super) type Backlogs = BTreeMap<Arc<str>, Option<Backlog>>;
 
 /// A stream's retention policy. Other comments call interest and work queue streams "queues".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -164,6 +171,8 @@ pub(super) struct StreamSettings {
     pub(super) may_undo_rollups: bool,
     /// Whether clients may delete a message by its sequence. KV buckets deny that.
     pub(super) allows_deletes: bool,
+    /// Whether the servers keep MQTT sessions or messages in this stream.
+    pub(super) is_for_mqtt: bool,
 }
 
 /// What one server reports about its own replica.
@@ -182,6 +191,8 @@ pub(super) struct Replica {
     pub(super) subjects: u64,
     /// The age of the replica's oldest message by its server's clock; 0 if it is empty or gives no timestamp.
     pub(super) oldest_age_ns: i64,
+    /// The timestamp of the replica's oldest message; 0 if it is empty or gives no timestamp.
+    pub(super) first_ns: i64,
     /// An activity counter that grows at least as fast as the Raft log. It counts a stream's stored and
     /// removed messages, or a consumer's deliveries and acks.
     pub(super) work: u64,
@@ -213,6 +224,13 @@ impl AssetKey {
     }
 }
 
+impl ReportingServer {
+    /// Whether the server is known to have JetStream disabled for the account of this asset.
+    pub(crate) fn lacks_account_of(&self, key: &AssetKey) -> bool {
+        self.accounts.as_ref().is_some_and(|accounts| !accounts.contains(&key.account))
+    }
+}
+
 impl ReachedLimits {
     pub(crate) fn any(self) -> bool {
         self.files || self.memory
@@ -232,6 +250,7 @@ impl AssetSnapshot {
             voters,
             peer_names: BTreeMap::new(),
             observers: BTreeMap::new(),
+            catching_up: BTreeMap::new(),
             raftz_failure: None,
             health,
             faults,

@@ -9,6 +9,7 @@
 mod backlog;
 mod losses;
 mod refresh;
+mod settled;
 mod task_health;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,10 +22,11 @@ pub(crate) use backlog::CatchUpBacklog;
 pub(crate) use losses::{ConsumersAhead, LostStream, MessageLoss, TotalLoss};
 use losses::{ProcessContinuity, StreamSequences};
 pub(crate) use refresh::{InventoryRefresh, RefreshResult};
+pub(crate) use settled::Doubt;
 pub(crate) use task_health::{RecurringTask, TaskHealth};
 
 use super::asset_snapshot::{AccountNames, AssetKey};
-use super::replication::AssetCondition;
+use super::replication::{AssetCondition, ReplicaState};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::between;
 use crate::observe::view::{ClusterView, PeerView};
@@ -35,6 +37,9 @@ pub(crate) const PEERS_MAX: usize = 256;
 pub(crate) const BROKEN_AFTER: Duration = Duration::from_secs(30);
 /// How long a message loss keeps being reported.
 pub(crate) const LOSS_SHOWN: Duration = Duration::from_secs(600);
+
+/// How far two timestamps from different hosts may be apart although they describe the same moment.
+const CLOCK_MARGIN: Duration = Duration::from_secs(5);
 
 /// Whether the system has more than [`PEERS_MAX`] peers.
 pub(crate) fn is_too_large(view: &ClusterView) -> bool {
@@ -84,7 +89,7 @@ pub(crate) struct Inventory {
     #[serde(skip)]
     pub(crate) in_doubt: BTreeSet<PeerId>,
     /// Whether the next inventory refresh will confirm or rule out a suspected message loss.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) suspects_loss: bool,
 }
 
@@ -100,9 +105,9 @@ impl Inventory {
         self.hosts.get(&peer).is_some_and(|it| it.listed_ns == self.taken_ns && it.run.as_ref() == Some(run))
     }
 
-    fn has_stream(&self, key: &AssetKey) -> bool {
-        let mut names = self.placements.iter().filter_map(|placement| placement.streams.get(&key.account));
-        names.any(|names| names.contains(&key.stream))
+    fn placement_of(&self, stream: &AssetKey) -> Option<&Placement> {
+        let has_it = |names: &Vec<Arc<str>>| names.contains(&stream.stream);
+        self.placements.iter().find(|it| it.streams.get(&stream.account).is_some_and(has_it))
     }
 
     /// Whether a refresh after the one that found this loss has still seen no sign of the old meta log. Healthy
@@ -155,6 +160,15 @@ pub(crate) struct ReplicaHost {
     /// Whether one of the peer's replicas had a write error when it last listed its assets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) could_not_write: bool,
+    /// How many accounts had JetStream enabled on the peer when it last listed its assets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) accounts: Option<u64>,
+    /// The peer's version, if it has an R1 file stream that this version can empty when it starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unsafe_version: Option<Name>,
+    /// When the peer returned with such a version, for as long as it may still empty its streams.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) returned_ns: Option<i64>,
 }
 
 /// Asset names by parent: streams by account, or consumers by stream.
@@ -187,7 +201,8 @@ impl Placement {
     }
 
     fn may_be_transient(&self) -> bool {
-        self.condition.is_broken() && self.condition.errors.is_empty()
+        let is_replaying = self.condition.flaws.values().any(|state| *state == ReplicaState::Replaying);
+        (self.condition.is_broken() || is_replaying) && self.condition.errors.is_empty()
     }
 
     /// Returns the numbers of streams and consumers.
@@ -196,11 +211,13 @@ impl Placement {
         (count(&self.streams), self.consumers.values().map(count).sum())
     }
 
+    pub(crate) fn stream_keys(&self) -> impl Iterator<Item = AssetKey> + '_ {
+        pairs(&self.streams).map(|(account, stream)| AssetKey { account, stream, consumer: None })
+    }
+
     /// Returns the streams, and then the consumers.
     pub(crate) fn keys(&self) -> impl Iterator<Item = AssetKey> + '_ {
-        let streams =
-            pairs(&self.streams).map(|(account, stream)| AssetKey { account, stream, consumer: None });
-        streams.chain(self.consumers.iter().flat_map(|(account, names)| {
+        self.stream_keys().chain(self.consumers.iter().flat_map(|(account, names)| {
             pairs(names).map(|(stream, name)| AssetKey {
                 account: account.clone(),
                 stream,

@@ -24,7 +24,8 @@ pub use condition::Availability;
 pub(crate) use gaps::{Comparison, Difference, sample_wanted};
 
 use super::asset_snapshot::{
-    Asset, AssetKey, AssetSnapshot, ListDetail, RaftzSupport, Replica, ReplicaFault, StreamSettings,
+    Asset, AssetKey, AssetSnapshot, ListDetail, RaftzSupport, Replica, ReplicaFault, Retention,
+    StreamSettings,
 };
 use crate::base::name::PeerId;
 
@@ -54,6 +55,9 @@ pub(crate) enum ReplicaState {
     Offline,
     /// The server responds, but does not list the replica.
     Missing,
+    /// The replica's account lost JetStream while the server was running. Enabling it again loads the replica, but
+    /// only a restart makes it work (measured on 2.10.25, 2.12.8 and 2.15.4). Only the inventory can know this.
+    AccountDisabled,
     /// The server has the replica's data, but runs no Raft node for it.
     NoRaftNode,
     /// The server reports a write error for the replica, which persists until the server restarts.
@@ -69,6 +73,9 @@ pub(crate) enum ReplicaState {
     /// repair that.
     #[serde(rename = "holes")]
     Gap,
+    /// So many followers, including this one, are fetching missed Raft entries that the leader can commit nothing.
+    /// Under load, that can last indefinitely while the leader calls them current (measured on 2.12.8 and 2.14.2).
+    Replaying,
     /// The replica has the same data as the others, but the asset has no leader.
     Leaderless,
     /// The replica does not follow the leader, or the leader does not show it as keeping up.
@@ -130,7 +137,11 @@ pub(crate) struct JudgedAsset<'a> {
     pub(crate) first_sequence: u64,
     /// When the oldest message of any replica was stored, by the clocks of the servers.
     pub(crate) oldest_ns: Option<i64>,
+    /// When a stream was created or last stored a message, by the clocks of the servers.
+    pub(crate) active_ns: i64,
     pub(crate) comparison: Comparison,
+    /// Whether this is a replicated interest stream that has a consumer.
+    pub(crate) has_interest: bool,
     pub(crate) is_mirror: bool,
     /// Whether another stream mirrors or sources this stream.
     pub(crate) is_origin: bool,
@@ -188,6 +199,8 @@ impl ReplicaState {
             Self::InSync | Self::Behind | Self::Gap | Self::Leaderless | Self::Lagging => true,
             Self::Offline
             | Self::Missing
+            | Self::AccountDisabled
+            | Self::Replaying
             | Self::NoRaftNode
             | Self::WriteFailed
             | Self::Stopped
@@ -207,7 +220,8 @@ impl ReplicaState {
 
     /// Whether this is a fault that catching up will not fix.
     pub(crate) fn is_broken(self) -> bool {
-        matches!(self, Self::Missing | Self::NoRaftNode | Self::Gap) || self.cannot_write()
+        matches!(self, Self::Missing | Self::AccountDisabled | Self::NoRaftNode | Self::Gap)
+            || self.cannot_write()
     }
 }
 
@@ -259,7 +273,10 @@ impl<'a> Evidence<'a> {
         let comparison = Comparison::of(before, asset, latest.began.since(earlier.began))
             .excusing(settings.retention, |peer| self.has_missed_removals(peer, leader, members.len()));
         let judge = |peer| (peer, self.replica(peer, leader, target, comparison.gap(peer), is_replicated));
-        let replicas: BTreeMap<PeerId, JudgedReplica> = members.iter().copied().map(judge).collect();
+        let mut replicas: BTreeMap<PeerId, JudgedReplica> = members.iter().copied().map(judge).collect();
+        if let Some(leader) = leader.filter(|_| sequence == target && key.consumer.is_none()) {
+            self.mark_replaying(&mut replicas, leader.server);
+        }
         let counted = earlier.voters.get(&key.account);
         let size = counted.zip(before.raft_group.as_ref()).and_then(|(groups, name)| groups.get(name));
         let voters = members.len().max(size.copied().unwrap_or(0));
@@ -288,7 +305,9 @@ impl<'a> Evidence<'a> {
             target,
             first_sequence: asset.replicas.iter().map(|own| own.first).max().unwrap_or(0),
             oldest_ns: oldest_age_ns.map(|age| asset.listed_ns.saturating_sub(age)),
+            active_ns: asset.created_ns.max(asset.newest_ns),
             comparison,
+            has_interest: settings.retention == Retention::Interest && !before.backlogs.is_empty(),
             is_mirror: settings.is_mirror,
             is_origin: earlier.is_origin(key),
             in_memory: settings.in_memory,
@@ -350,6 +369,20 @@ impl<'a> Evidence<'a> {
                 && self.asset.replicas.iter().any(|other| other.position > own.position),
             keeps_up: keeps_up && !is_at_limit,
             is_observer: observed.is_some_and(|(groups, name)| groups.contains(name)),
+        }
+    }
+
+    /// Marks the followers that are catching up with the Raft log, if the others are too few for a quorum.
+    fn mark_replaying(&self, replicas: &mut BTreeMap<PeerId, JudgedReplica>, leader: PeerId) {
+        let is_replaying = |peer: &PeerId, own: &JudgedReplica| {
+            let groups = self.earlier.catching_up.get(peer).zip(self.before.raft_group.as_ref());
+            *peer != leader
+                && [ReplicaState::InSync, ReplicaState::Lagging].contains(&own.state)
+                && groups.is_some_and(|(groups, name)| groups.contains(name))
+        };
+        if replicas.iter().filter(|(peer, own)| !is_replaying(peer, own)).count() < quorum(replicas.len()) {
+            let replaying = replicas.iter_mut().filter(|(peer, own)| is_replaying(peer, own));
+            replaying.for_each(|(_, own)| (own.state, own.keeps_up) = (ReplicaState::Replaying, false));
         }
     }
 

@@ -151,6 +151,7 @@ fn servers(epoch: &EpochData) -> (Vec<ServerView>, Option<Name>) {
             domain: reply.server.domain.clone(),
             version: reply.server.version.clone(),
             part: Part::of(&reply.jetstream),
+            is_jetstream_configured: reply.server.is_jetstream_configured,
         })
         .collect();
     servers.chunk_by_mut(|one, other| one.domain == other.domain).for_each(<[_]>::sort_unstable);

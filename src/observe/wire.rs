@@ -71,6 +71,9 @@ pub struct Server {
     pub domain: Name,
     /// The version of nats-server.
     pub version: Name,
+    /// Whether the server's configuration enables JetStream. This stays true if a removal from the meta group or a
+    /// full disk disables JetStream, but not if a reload does (measured on 2.10.25, 2.12.8 and 2.15.4).
+    pub is_jetstream_configured: bool,
 }
 
 /// A decoded reply to `$SYS.REQ.SERVER.PING.JSZ`.

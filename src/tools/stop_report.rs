@@ -1,12 +1,15 @@
 //! The output of `metawatch ok-to-stop`.
 
+mod next_step;
+
 use serde::Serialize;
 
 use super::asset_reports::labelled;
 use crate::base::name::{join_some, printable, thousands};
 use crate::decide::asset_text::{counted, describe_asset_counts};
 use crate::decide::stop_gate::{
-    AssetQuorum, DivergedStream, EvidenceKind, GateDecision, RemainingQuorum, Safety, StopRequest,
+    AssetQuorum, DivergedStream, DoomedServer, EvidenceKind, GateDecision, RemainingQuorum, RestartLoss,
+    Safety, StopRequest,
 };
 use crate::present::report::style::{width, wrapped};
 
@@ -24,6 +27,8 @@ pub(crate) struct StopReport<'a> {
     summary: String,
     servers: &'a [String],
     watcher_heard: bool,
+    #[serde(skip)]
+    stop: &'a StopRequest,
     #[serde(flatten)]
     decision: &'a GateDecision,
 }
@@ -55,14 +60,18 @@ impl<'a> StopReport<'a> {
                 (2, format!("NOT OK to stop {servers}: {}", refusal_reasons(decision).join("; ")))
             }
             Safety::Unknown => {
-                let changing =
-                    || count(&decision.changing).map(|assets| format!("{assets} cannot be evaluated"));
+                let changing = || {
+                    let differing = count(decision.changing.iter().filter(|it| it.may_have_holes));
+                    let differing = differing
+                        .map(|assets| format!("the remaining replicas of {assets} have fewer messages"));
+                    differing.or_else(|| Some(format!("{} cannot be evaluated", count(&decision.changing)?)))
+                };
                 let why = decision.unknown.first().cloned().or_else(changing).unwrap_or_default();
                 (3, format!("CANNOT TELL whether {servers} may stop: {why}"))
             }
         };
         let watcher_heard = decision.has_checked(EvidenceKind::Watcher);
-        Self { v: 1, verdict, code, summary, servers: &stop.servers, watcher_heard, decision }
+        Self { v: 1, verdict, code, summary, servers: &stop.servers, watcher_heard, stop, decision }
     }
 
     /// Returns a one-line progress message for `--wait`, with the reason why the stop isn't safe yet.
@@ -118,7 +127,7 @@ impl<'a> StopReport<'a> {
                 lines.push(format!("  and {more} more (--format json lists all)"));
             }
         }
-        lines.extend(self.next_step().map(|step| format!("\n{step}")));
+        lines.extend(next_step::all(self.stop, self.decision).map(|step| format!("\n{step}")));
         for (title, entries) in self.caveats() {
             lines.extend((!entries.is_empty()).then(|| format!("\n{title}:\n  {}", entries.join("\n  "))));
         }
@@ -152,7 +161,9 @@ impl<'a> StopReport<'a> {
             0 | 1 => it.asset.to_string(),
             _ => format!("{} in {}", it.asset, it.group),
         };
-        let differing = (!diverged.is_empty()).then(|| {
+        // If a difference blocks the stop, the next step says what to do.
+        let blocks = self.decision.changing.iter().any(|it| it.may_have_holes);
+        let differing = (!diverged.is_empty() && !blocks).then(|| {
             let mut names = diverged.iter().take(DIFFERING_MAX).map(name).collect::<Vec<_>>().join(", ");
             if diverged.len() > DIFFERING_MAX {
                 let more = thousands((diverged.len() - DIFFERING_MAX) as u64);
@@ -168,41 +179,20 @@ impl<'a> StopReport<'a> {
         [("Not checked", not_checked.collect()), ("Notes", notes.cloned().chain(differing).collect())]
     }
 
-    /// Returns what the operator can do if waiting is unlikely to help.
-    fn next_step(&self) -> Option<&'static str> {
-        let blocks = |is: fn(&AssetQuorum) -> bool| {
-            self.verdict == Safety::Unsafe && self.decision.blocking.iter().any(is)
-        };
-        if blocks(|it| it.has_gap) {
-            Some(
-                "NATS never repairs a replica that is missing messages. See \
-                 `metawatch explain rebuild`. If you skip the stream with --ignore 'ACCOUNT/STREAM', \
-                 those MESSAGES CAN BE LOST, and consumers can skip them.",
-            )
-        } else if blocks(|it| it.broken) {
-            Some(
-                "Waiting may not fix this. See `metawatch explain META_107`. You can skip a stream \
-                 with --ignore 'ACCOUNT[/STREAM]', but it may then lose its quorum or its messages.",
-            )
-        } else if blocks(|it| it.loses_messages && it.quorum.because.is_empty()) {
-            Some(
-                "Scale these up to three replicas (see `metawatch explain scale`), or accept the \
-                 loss with --ignore 'ACCOUNT/STREAM'.",
-            )
-        } else {
-            self.decision.changing.iter().any(|it| it.may_have_holes).then_some(
-                "Before you discard the replica that has the most messages, see \
-                 `metawatch explain differing`.",
-            )
-        }
-    }
-
-    fn line(&self, AssetQuorum { asset, quorum, loses_messages, .. }: &AssetQuorum) -> String {
+    fn line(&self, AssetQuorum { asset, quorum, loss, .. }: &AssetQuorum) -> String {
         let name = labelled(asset, (self.decision.meta.len() > 1).then_some(&quorum.group));
-        let loss = match (loses_messages, &asset.consumer) {
-            (false, _) => "",
-            (true, None) => ". It uses memory storage and LOSES ITS MESSAGES",
-            (true, Some(_)) => ". It uses memory storage and LOSES ITS POSITION",
+        let loss = match (loss, &asset.consumer) {
+            (None, _) => "",
+            (Some(RestartLoss::OnlyCopyInMemory), None) => ". It uses memory storage and LOSES ITS MESSAGES",
+            (Some(RestartLoss::OnlyCopyInMemory), Some(_)) => {
+                ". It uses memory storage and LOSES ITS POSITION"
+            }
+            (Some(RestartLoss::Interest), _) => {
+                ". It is an interest stream in memory, so the replica COMES BACK WITH GAPS"
+            }
+            (Some(RestartLoss::Redeclared), _) => {
+                ". It LOSES ITS MESSAGES if an application declares it again"
+            }
         };
         match asset.replicas {
             1 if quorum.because.is_empty() => format!("{name}: it has only one replica{loss}"),
@@ -229,6 +219,7 @@ fn refusal_reasons(decision: &GateDecision) -> Vec<String> {
     let with_quorum =
         |has_gap: bool| count(blocking().filter(|it| it.quorum.holds() && it.has_gap == has_gap));
     let reasons = [
+        decision.doomed.first().map(DoomedServer::description),
         decision.broken_routes.first().map(|route| route.description()),
         no_quorum.map(|groups| groups + " would have no quorum"),
         count(single).map(|assets| assets + " would be unavailable"),

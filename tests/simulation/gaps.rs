@@ -62,7 +62,7 @@ struct Queue {
 enum Outcome {
     Allowed,
     RefusedForGap,
-    /// `--strict` did not allow the stop, because the stopping replica has more messages than both others.
+    /// The stop was not allowed, because the stopping replica has more messages than both others.
     FullestKept,
     /// The gap is hidden because the consumer's leader is missing the same messages, and so reports too small
     /// a backlog. The manual lists this and the next three variants as undetectable.
@@ -180,6 +180,7 @@ impl Queue {
             [stored.first().copied().unwrap_or(self.last + 1), self.last, stored.len() as u64],
         );
         world.change(number, "S", "/state/num_subjects", subjects.len());
+        world.change(number, "S", "/config/storage", "file");
         world.change(
             number,
             "S",
@@ -228,12 +229,7 @@ impl Queue {
         random: &mut Random,
     ) -> GateDecision {
         let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3])]);
-        let stop = StopRequest {
-            servers: vec!["s1".to_owned()],
-            keep_messages: true,
-            strict,
-            ..StopRequest::default()
-        };
+        let stop = StopRequest { servers: vec!["s1".to_owned()], strict, ..StopRequest::default() };
         let mut ms = 0;
         let evidence = gather(&mut world, &stop, |world, request| {
             world.changes.clear();
@@ -302,14 +298,23 @@ impl Queue {
         let reasons = || decision.blocking.iter().flat_map(|it| &it.quorum.because);
         let is_blamed =
             |server: usize| reasons().any(|why| why.starts_with(&format!("s{} is missing", server + 1)));
+        // A consumer whose leader lacks its whole backlog looks like one that has read everything.
+        let has_backlog = |consumer: &Consumer| {
+            let awaited = |seq: &u64| *seq > consumer.ack_floor && self.matches(consumer, *seq);
+            sampled[1].stored(consumer.leader).iter().any(awaited)
+        };
+        let is_behind = |consumer: &Consumer| !consumer.keeps_up && has_backlog(consumer);
+        let may_be_needed = self.consumers.iter().any(|it| !it.keeps_up || it.ack_floor < self.last);
         match decision.safety() {
             _ if (1..3).any(|server| is_complete(server) && is_blamed(server)) => {
                 Outcome::CompleteReplicaBlamed
             }
             Safety::Unsafe if (1..3).any(is_blamed) => Outcome::RefusedForGap,
-            Safety::Unknown if strict && (1..3).all(was_short) => Outcome::FullestKept,
+            Safety::Unknown if (strict || may_be_needed) && (1..3).all(was_short) => Outcome::FullestKept,
             Safety::Unsafe | Safety::Unknown => Outcome::NotAllowedWithoutReason,
-            Safety::Safe if strict && (1..3).all(stays_short) => Outcome::FalseOk,
+            Safety::Safe if (strict || self.consumers.iter().any(is_behind)) && (1..3).all(stays_short) => {
+                Outcome::FalseOk
+            }
             // A replica with a gap may stop if a complete replica remains.
             Safety::Safe if !is_complete(STOPPING) && (1..3).any(is_complete) => Outcome::Allowed,
             Safety::Safe if decision.diverged.is_empty() && (1..3).any(stays_short) => {

@@ -142,6 +142,11 @@ fn random_request(dice: &mut Dice, most: usize) -> (StopRequest, Vec<Vec<usize>>
     )
 }
 
+/// Whether some stop in the system needs `--keep-messages=false`.
+fn has_single_copy_in_memory(system: &System) -> bool {
+    system.domains.iter().flat_map(|it| &it.streams).any(|it| it.in_memory && it.peers.len() == 1)
+}
+
 fn entry<'a>(result: &'a Value, list: &str, topic: &str) -> Option<&'a Value> {
     result[list].as_array()?.iter().find(|entry| entry["what"] == topic)
 }
@@ -166,6 +171,8 @@ fn random_faults_never_get_false_ok() {
         let mut system = healthy(seed, dice);
         (0..dice.pick(&[1, 1, 2, 3])).for_each(|_| add_fault(&mut system, dice));
         let (stop, allowed) = random_request(dice, 2);
+        // Otherwise, the default would refuse before any fault is considered.
+        let stop = StopRequest { keep_messages: !has_single_copy_in_memory(&system), ..stop };
         let result = driver::ok_to_stop(&mut system, &stop);
         let (code, stated_limits) = (result["code"].as_u64().unwrap(), stated_limits(&result, system.now));
         let domains = if stop.group.is_some() { 1 } else { system.domains.len() };
@@ -225,6 +232,7 @@ fn faulty_server_may_be_restarted() {
         let stop = StopRequest {
             servers: vec![name(faulty)],
             group: Some("d0".to_owned()),
+            keep_messages: !has_single_copy_in_memory(&system),
             ..StopRequest::default()
         };
         let result = driver::ok_to_stop(&mut system, &stop);
@@ -237,7 +245,9 @@ fn stop_is_allowed_in_healthy_system() {
     for seed in seeds(20, 500) {
         let dice = &mut Dice(Random::new(seed));
         let mut system = healthy(seed, dice);
-        let result = driver::ok_to_stop(&mut system, &random_request(dice, 1).0);
+        let keep_messages = !has_single_copy_in_memory(&system);
+        let result =
+            driver::ok_to_stop(&mut system, &StopRequest { keep_messages, ..random_request(dice, 1).0 });
         assert_eq!(result["code"], 0, "FIRST_SEED={seed}: {result:#}");
         let is_heard = system.watcher == Watcher::Responds;
         assert_eq!(result["watcher_heard"], is_heard, "FIRST_SEED={seed}");

@@ -23,6 +23,7 @@ fn result_of(step: &Step) -> EpochResult {
         explanations: WatcherExplanations::default(),
         system_name: None,
         planned_grace: None,
+        keeps_inventory: false,
     }
 }
 

@@ -5,7 +5,6 @@
 //! 2.15.4). It states its condition, because the first server's page can go out before the others fail.
 
 use super::{Advice, instruct};
-use crate::base::name::{Name, PeerId};
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, ServerView};
 
 const COMMAND: &str = "metawatch explain meta-log";
@@ -62,24 +61,6 @@ pub(crate) fn may_all_be_disabled(view: &ClusterView) -> bool {
 /// Returns the warning for a command that finds no meta group.
 pub(crate) fn note_without_a_group(view: &ClusterView) -> Option<String> {
     may_all_be_disabled(view).then(|| format!("if these servers had streams, {WARNING}: {COMMAND}"))
-}
-
-/// Returns the note for the stop of a server that runs without JetStream and is no peer. Its reply is the same
-/// whether it has left a meta group or never had JetStream.
-pub(crate) fn note_for_former_peer(view: &ClusterView, server: &str) -> Option<String> {
-    let (name, id) = (Name::new(server), PeerId::of_server(server));
-    let is_disabled = view.servers.iter().any(|it| it.name == name && is_clustered_without_jetstream(it));
-    // A healthy peer of that name is another server, in another domain.
-    let may_be_peer = |group: &GroupView| {
-        group.authority.as_ref().is_none_or(|leader| !leader.complete)
-            || group.peer(id).is_some_and(|peer| peer.member && peer.answer == Answer::Disabled)
-    };
-    (is_disabled && !view.groups.iter().any(may_be_peer)).then(|| {
-        format!(
-            "{name} is running without JetStream, and is not a peer. If it has ever held streams, starting it \
-             again deletes them, and so can a reload. Copy its store first, and see `metawatch explain rejoin`"
-        )
-    })
 }
 
 fn is_clustered_without_jetstream(server: &ServerView) -> bool {

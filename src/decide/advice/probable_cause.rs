@@ -80,6 +80,14 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::ReplicasUnassigned => for_unassigned_replicas(),
         ProbableCause::ReplicasIncomplete => for_incomplete_replicas(),
         ProbableCause::ReplicasCannotWrite => for_stopped_replicas(),
+        ProbableCause::AccountDisabled => for_disabled_account(),
+        ProbableCause::FollowersReplaying => vec![
+            run_metawatch("list the streams that store nothing", "impact"),
+            instruct(
+                "pause their publishers until this alert resolves, because the followers catch up only once the log \
+                 stops growing. Don't restart a server meanwhile",
+            ),
+        ],
         ProbableCause::WatcherImpaired => vec![
             instruct("run `metawatch doctor` on the host of the watcher, with the same flags"),
             instruct("do not restart the watcher until that succeeds, because it may be unable to reconnect"),
@@ -141,6 +149,17 @@ fn for_blocked_stops() -> Vec<Advice> {
         instruct(
             "if a restart will fix it, restart only the faulty server, by hand. If it cannot write, first \
                  copy its store as in `metawatch explain write-error`",
+        ),
+    ]
+}
+
+fn for_disabled_account() -> Vec<Advice> {
+    vec![
+        run_metawatch("list the stopped streams, and their account", "impact"),
+        run_metawatch(
+            "enable JetStream for that account again, and restart the servers one at a time, because a reload does \
+             not start its streams. If the account was retired on purpose, purge it instead. Follow these steps",
+            "explain account",
         ),
     ]
 }

@@ -41,10 +41,13 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         let is_suspect = |it: &CheckResult| it.verdict.is_bad() || context.is_open(it);
         results.iter().any(|it| it.peer == Some(peer) && it.check == META_001 && is_suspect(it))
     };
-    let group_inventory = GroupInventory::new(group, inventory, is_offline, context.names_assets);
+    let group_inventory = GroupInventory {
+        waits: context.confirmed_inventories.is_none(),
+        ..GroupInventory::new(group, inventory, is_offline, context.names_assets)
+    };
     let lasts = |it: &&Placement| {
         let has_write_error = it.condition.flaws.values().any(|state| *state == ReplicaState::WriteFailed);
-        context.confirmed_inventories.is_some()
+        !group_inventory.waits
             || inventory.unhealthy_for(it)
                 >= Some(if has_write_error { WRITE_ERROR_AFTER } else { BROKEN_AFTER })
     };
@@ -85,6 +88,8 @@ struct GroupInventory<'a> {
     /// The peers that META_001 doesn't consider offline, which are assumed to serve their replicas.
     serving: BTreeSet<PeerId>,
     names: bool,
+    /// Whether faults count only once they have lasted, so that a stream without a leader is not just electing one.
+    waits: bool,
 }
 
 impl<'a> GroupInventory<'a> {
@@ -106,15 +111,17 @@ impl<'a> GroupInventory<'a> {
             online,
             serving,
             names,
+            waits: false,
         }
     }
 
-    /// Returns the broken streams and consumers. While a peer is offline, only write errors on other peers
-    /// count, because the outage can explain any other fault.
+    /// Returns the broken streams and consumers. While a peer is offline, only write errors and disabled accounts on
+    /// other peers count, because the outage can explain any other fault.
     fn broken(&self) -> impl Iterator<Item = &'a Placement> {
         self.inventory.placements.iter().filter(|it| {
             let is_broken = it.condition.is_broken() || self.availability(it) == Availability::Unavailable;
-            (self.all_online && is_broken) || self.cannot_write(it).next().is_some()
+            (self.all_online && is_broken)
+                || self.cannot_write(it).chain(self.lack_account(it)).next().is_some()
         })
     }
 
@@ -127,14 +134,19 @@ impl<'a> GroupInventory<'a> {
             && hosts.values().all(|host| !host.had_broken)
     }
 
-    /// Whether a server reports a write error for its replica of these streams, or a stopped Raft node has made
-    /// them unavailable. A write error is critical even if the stream keeps its quorum, because the consumers
-    /// that the server leads can stop delivering.
+    /// Whether these streams are unavailable, or a server reports a write error for them. A write error is critical
+    /// even if the stream keeps its quorum, because the consumers that the server leads can stop delivering.
     fn is_critical(&self, placement: &Placement) -> bool {
-        let is_unavailable = || self.availability(placement) == Availability::Unavailable;
         let has_error = |peer| placement.condition.flaws.get(&peer) == Some(&ReplicaState::WriteFailed);
-        self.cannot_write(placement).any(|peer| has_error(peer) || is_unavailable())
-            && placement.totals().0 > 0
+        let is_lasting = self.waits || self.cannot_write(placement).next().is_some();
+        let is_down = is_lasting && self.availability(placement) == Availability::Unavailable;
+        (is_down || self.cannot_write(placement).any(has_error)) && placement.totals().0 > 0
+    }
+
+    /// Returns the servers whose restart may repair these streams, so that the alert must not forbid it.
+    fn suspects(&self, placement: &Placement) -> BTreeSet<PeerId> {
+        let stopped: BTreeSet<PeerId> = self.online_with(placement, |state| !state.votes()).collect();
+        if stopped.is_empty() { placement.members.clone() } else { stopped }
     }
 
     /// Whether it is certain that no stream has a critical fault. A peer that could not write
@@ -150,10 +162,24 @@ impl<'a> GroupInventory<'a> {
     }
 
     fn cannot_write(&self, placement: &Placement) -> impl Iterator<Item = PeerId> {
+        self.online_with(placement, ReplicaState::cannot_write)
+    }
+
+    fn lack_account(&self, placement: &Placement) -> impl Iterator<Item = PeerId> {
+        self.online_with(placement, |state| state == ReplicaState::AccountDisabled)
+    }
+
+    fn replaying(&self, placement: &Placement) -> impl Iterator<Item = PeerId> {
+        self.online_with(placement, |state| state == ReplicaState::Replaying)
+    }
+
+    fn online_with(
+        &self,
+        placement: &Placement,
+        is: fn(ReplicaState) -> bool,
+    ) -> impl Iterator<Item = PeerId> {
         let flaws = placement.condition.flaws.iter();
-        flaws
-            .filter(|(peer, state)| state.cannot_write() && self.online.contains(peer))
-            .map(|(peer, _)| *peer)
+        flaws.filter(move |(peer, state)| is(**state) && self.online.contains(peer)).map(|(peer, _)| *peer)
     }
 
     fn availability(&self, placement: &Placement) -> Availability {
@@ -189,7 +215,12 @@ impl<'a> GroupInventory<'a> {
         });
         let assets = parts.collect::<Vec<_>>().join(", ");
         let due_to: BTreeSet<PeerId> = broken.iter().flat_map(|it| self.cannot_write(it)).collect();
-        let (probable_cause, words) = if due_to.is_empty() {
+        let lacks_account = broken.iter().any(|it| self.lack_account(it).next().is_some());
+        let (probable_cause, words) = if due_to.is_empty() && lacks_account {
+            (ProbableCause::AccountDisabled, format!("{assets}: the account lost JetStream"))
+        } else if due_to.is_empty() && broken.iter().any(|it| self.replaying(it).next().is_some()) {
+            (ProbableCause::FollowersReplaying, format!("{assets}: the followers cannot catch up"))
+        } else if due_to.is_empty() {
             let lacks_only_servers = broken.iter().all(|it| {
                 let otherwise = AssetCondition { unassigned: 0, ..it.condition.clone() };
                 it.condition.unassigned > 0 && !otherwise.is_broken()
@@ -224,6 +255,9 @@ impl<'a> GroupInventory<'a> {
             let cause = self.brief_cause(&due_to, has_error);
             result.brief_words = vec![format!("{assets}: {cause}"), cause];
         }
+        let unexplained =
+            broken.iter().filter(|it| self.is_critical(it) && self.cannot_write(it).next().is_none());
+        let due_to: BTreeSet<PeerId> = unexplained.flat_map(|it| self.suspects(it)).chain(due_to).collect();
         CheckResult { due_to: due_to.into_iter().collect(), ..result }
     }
 

@@ -1,7 +1,7 @@
 //! META_109: the last sequence of a stream has fallen, a stream did not come back with its servers, or a
 //! consumer is ahead of its stream. Nothing undoes a loss, so the alert resolves by itself, unless a consumer
-//! is still ahead. It is critical only once a second refresh shows that the servers have deleted orphans, because
-//! another server may then hold the last copy. This check is specific to metawatch.
+//! is still ahead. It is critical if a file stream's sequence has fallen, or once a second refresh shows that the
+//! servers have deleted orphans. Any other missing stream may have been deleted on purpose. This check is specific to metawatch.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::{Check, CheckResult, Context, ProbableCause, Problem, Severity, Subje
 use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
 use crate::decide::asset_text::{counted, some_names};
-use crate::decide::lost_data::{describe_consumer_ahead, describe_lost_stream, recent};
+use crate::decide::lost_data::{describe_consumer_ahead, describe_lost_stream};
 use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::inventory::{Inventory, LostStream, MessageLoss};
 use crate::observe::view::GroupView;
@@ -34,57 +34,70 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let Some(inventory) = context.inventories.get(&group.key) else {
         return results.extend(without_data(check, group, None, context));
     };
-    let losses: Vec<&MessageLoss> = recent(inventory, context.now.wall_ns()).collect();
-    let parts = [of_streams(&losses, context), of_consumers(inventory, context)];
-    let (words, because): (Vec<_>, Vec<_>) = parts.into_iter().flatten().unzip();
-    if words.is_empty() {
+    results.extend(lost_messages(group, inventory, context.now, context.names_assets).or_else(|| {
         // The default resolution text ends in "again", which would suggest that the messages are back.
         let words = Some(check.well.replace("{}", &format!("meta group {}", group.key)));
-        let cleared = without_data(check, group, None, context).map(|mut open| {
-            open.problem = Problem { words, ..Problem::default() }.into();
-            open.with(Verdict::Clear)
-        });
-        return results.extend(cleared);
+        let mut open = without_data(check, group, None, context)?;
+        open.problem = Problem { words, ..Problem::default() }.into();
+        Some(open.with(Verdict::Clear))
+    }));
+}
+
+/// Returns the fault if the inventory shows a recent loss. `names` is whether it may name streams and consumers.
+pub(crate) fn lost_messages(
+    group: &GroupView,
+    inventory: &Inventory,
+    now: Stamp,
+    names: bool,
+) -> Option<CheckResult> {
+    let losses: Vec<&MessageLoss> = inventory.recent_losses(now.wall_ns()).collect();
+    let parts = [of_streams(&losses, names), of_consumers(inventory, names)];
+    let (words, because): (Vec<_>, Vec<_>) = parts.into_iter().flatten().unzip();
+    if words.is_empty() {
+        return None;
     }
-    let result = CheckResult::new(check, group, None, Verdict::Fault);
+    let result = CheckResult::new(&CHECK, group, None, Verdict::Fault);
+    let has_file_streams = losses.iter().any(|loss| loss.has_file_streams());
     let has_orphans = losses.iter().any(|loss| loss.has_orphans());
     let cause = if has_orphans { ProbableCause::OrphansDeleted } else { ProbableCause::MessagesLost };
     let mut result = fault(result, cause, words.join(", and "), because.concat());
     if has_orphans {
         result.brief_words.push("the servers have deleted streams".to_owned());
     }
-    if losses.iter().any(|loss| inventory.confirms_orphans(loss)) {
+    if has_file_streams || losses.iter().any(|loss| inventory.confirms_orphans(loss)) {
         result.severity = Severity::Critical;
     }
-    // A consumer that is ahead can keep the alert open long after the orphans have expired.
-    result.rules_out_critical = !has_orphans;
-    let since = losses.first().map(|oldest| Stamp::at_wall(oldest.found_ns, context.now));
+    // A consumer that is ahead can keep the alert open long after the critical losses have expired.
+    result.rules_out_critical = !has_orphans && !has_file_streams;
+    let since = losses.first().map(|oldest| Stamp::at_wall(oldest.found_ns, now));
     // Withdrawing the caution against restarts needs an event too.
     let occurrence = losses.last().map(|newest| newest.found_ns.unsigned_abs() + u64::from(has_orphans));
-    results.push(CheckResult { occurrence, ..result.since(since) });
+    Some(CheckResult { occurrence, ..result.since(since) })
 }
 
 /// Returns the headline and the reasons for the streams that have lost messages or disappeared.
-fn of_streams(losses: &[&MessageLoss], context: &Context<'_>) -> Option<(String, Vec<String>)> {
+fn of_streams(losses: &[&MessageLoss], names: bool) -> Option<(String, Vec<String>)> {
     let count = losses.iter().fold(0_u64, |count, loss| count.saturating_add(loss.streams));
     // Count a stream only once, even if it has lost messages twice.
     let labels: Vec<&str> = losses.iter().flat_map(|loss| &loss.named).map(|stream| &*stream.label).collect();
     let count = count.saturating_sub((labels.len() - BTreeSet::from_iter(&labels).len()) as u64);
-    let named: Vec<&LostStream> = losses.iter().rev().flat_map(|loss| &loss.named).take(NAMED_MAX).collect();
+    let mut named: Vec<&LostStream> = losses.iter().rev().flat_map(|loss| &loss.named).collect();
+    // The headline must name a stream that makes the alert critical.
+    named.sort_by_key(|stream| !stream.was_orphan && !stream.in_files);
+    named.truncate(NAMED_MAX);
     let first = named.first()?;
-    let streams =
-        if context.names_assets { some_names(&first.label, count) } else { counted(count, "stream") };
+    let streams = if names { some_names(&first.label, count) } else { counted(count, "stream") };
     let what =
         if first.sequences.is_some() { "lost messages" } else { "did not come back (lost or deleted)" };
     let because = named.iter().map(|stream| {
-        let name = if context.names_assets { shortened(&stream.label, 120) } else { "a stream".to_owned() };
+        let name = if names { shortened(&stream.label, 120) } else { "a stream".to_owned() };
         format!("{name}: {}", describe_lost_stream(stream))
     });
     Some((format!("{streams} {what}"), because.collect()))
 }
 
 /// Returns the headline and the reasons for the consumers that are ahead of their streams.
-fn of_consumers(inventory: &Inventory, context: &Context<'_>) -> Option<(String, Vec<String>)> {
+fn of_consumers(inventory: &Inventory, names: bool) -> Option<(String, Vec<String>)> {
     let streams = || inventory.consumers_ahead.iter().filter(|(_, stream)| stream.is_confirmed);
     let count = streams().map(|(_, stream)| stream.consumers.len() as u64).sum();
     let consumers = streams().flat_map(|(key, stream)| {
@@ -95,9 +108,9 @@ fn of_consumers(inventory: &Inventory, context: &Context<'_>) -> Option<(String,
     });
     let named: Vec<(String, String)> = consumers.take(NAMED_MAX).collect();
     let (first, _) = named.first()?;
-    let consumers = if context.names_assets { some_names(first, count) } else { counted(count, "consumer") };
+    let consumers = if names { some_names(first, count) } else { counted(count, "consumer") };
     let because = named.iter().map(|(label, why)| {
-        let name = if context.names_assets { shortened(label, 120) } else { "a consumer".to_owned() };
+        let name = if names { shortened(label, 120) } else { "a consumer".to_owned() };
         format!("{name}: {why}")
     });
     Some((format!("{consumers} will skip new messages"), because.collect()))

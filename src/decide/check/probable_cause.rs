@@ -53,6 +53,10 @@ pub(crate) enum ProbableCause {
     ReplicasIncomplete,
     /// Group: a failed write has stopped replicas on servers that are online.
     ReplicasCannotWrite,
+    /// Group: an account lost JetStream on running servers, which stopped its streams.
+    AccountDisabled,
+    /// Group: streams store nothing, because most of their replicas never finish catching up with the Raft log.
+    FollowersReplaying,
     /// Group: the watcher keeps failing to open a connection, or to list the streams and consumers.
     WatcherImpaired,
     /// Group: streams have lost messages.
@@ -83,6 +87,8 @@ impl ProbableCause {
             | Self::ReplicasUnassigned
             | Self::ReplicasIncomplete
             | Self::ReplicasCannotWrite
+            | Self::AccountDisabled
+            | Self::FollowersReplaying
             | Self::WatcherImpaired
             | Self::MessagesLost
             | Self::OrphansDeleted

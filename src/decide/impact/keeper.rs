@@ -172,6 +172,11 @@ impl InventoryKeeper {
                     }
                     _ => {}
                 }
+                // The streams of an account that has lost JetStream must not wait for a routine refresh.
+                let accounts = TargetServer::accounts_of(peer).zip(host.accounts);
+                if !inventory.suspects_loss && accounts.is_some_and(|(now, listed)| now < listed) {
+                    (inventory.suspects_loss, self.changed) = (true, true);
+                }
                 if !host.outdated && TargetServer::totals_of(peer).is_some_and(|totals| totals != host.totals)
                 {
                     (host.outdated, self.changed) = (true, true);
@@ -284,7 +289,7 @@ impl RefreshSchedule {
             hides_errors.then_some(seldom.max(FOR_WRITE_ERRORS)),
             self.runs.is_empty().then_some(AFTER_TAKEOVER),
             stalls.chain(faults).min().map(|lasted| quick.max(lasted / CATCH_UP_FACTOR)),
-            inventory.suspects_loss.then_some(quick),
+            (inventory.suspects_loss || hosts.iter().any(|host| host.returned_ns.is_some())).then_some(quick),
             inventory.youngest_empty.map(|age| seldom.max(PAUSE_MIN).max(age / CATCH_UP_FACTOR)),
             changed.then_some(if is_calm { slow.max(PAUSE_MIN) } else { quick }),
         ];

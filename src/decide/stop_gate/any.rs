@@ -3,8 +3,8 @@
 
 use sha2::{Digest, Sha256};
 
-use super::StopRequest;
 use super::decision::{AssetQuorum, BrokenRoute, GateDecision, Safety};
+use super::{DoomedServer, StopRequest};
 use crate::base::name::{Name, base62};
 use crate::observe::gate_reports::GateReport;
 
@@ -34,7 +34,15 @@ pub(super) fn report(stop: &StopRequest, group: &Name, decision: &GateDecision) 
         groups: vec![group.clone()],
         flags_hash: Name::new(&base62(&asked).take(16).map(char::from).collect::<String>()),
         open: decision.safety() == Safety::Safe,
-        reasons: decision.unknown.iter().cloned().chain(meta).chain(broken_routes).chain(alerts).collect(),
+        reasons: decision
+            .unknown
+            .iter()
+            .cloned()
+            .chain(decision.doomed.iter().map(DoomedServer::description))
+            .chain(meta)
+            .chain(broken_routes)
+            .chain(alerts)
+            .collect(),
         asset_count: (decision.blocking.len() + decision.changing.len()) as u64,
         assets: blocking.chain(changing).collect(),
     }

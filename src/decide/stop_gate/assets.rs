@@ -1,13 +1,14 @@
 //! Evaluates how a stop affects each stream and consumer. Both are called *assets* here. A replica with a
 //! *gap* is missing older messages, and one without gaps is *complete*.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision, RemainingQuorum};
 use super::members::{absence, is_out};
+use super::remembered::stopped_streams;
 use super::snapshots::GroupSnapshots;
-use super::{REPLICATED, StopRequest};
-use crate::base::name::{PeerId, printable};
+use super::{KnownGaps, REPLICATED, RestartLoss, StopRequest, Upgrade};
+use crate::base::name::{PeerId, printable, thousands};
 use crate::decide::asset_text::{
     counted, describe_difference, describe_membership, describe_replica, describe_unchecked, with_error,
 };
@@ -28,6 +29,7 @@ pub(super) struct AssetDecision {
     pub(super) decision: GateDecision,
     /// Why Raft voters could not be counted, if the decision depends on them.
     pub(super) uncounted: Option<String>,
+    pub(super) gaps: KnownGaps,
 }
 
 /// The list in [`GateDecision`] that a stream or consumer is added to.
@@ -36,6 +38,17 @@ enum DecisionList {
     Blocking,
     Changing,
     Interrupted,
+}
+
+impl DecisionList {
+    fn of(self, decision: &mut GateDecision, is_ignored: bool) -> &mut Vec<AssetQuorum> {
+        match self {
+            Self::Blocking | Self::Changing if is_ignored => &mut decision.ignored,
+            Self::Blocking => &mut decision.blocking,
+            Self::Changing => &mut decision.changing,
+            Self::Interrupted => &mut decision.interrupted,
+        }
+    }
 }
 
 /// The evidence about the streams and consumers of one meta group.
@@ -52,34 +65,35 @@ impl AssetDecision {
         group: &GroupView,
         snapshots: &GroupSnapshots,
     ) -> Self {
-        let (evidence, mut decision) = (AssetEvidence { group, snapshots }, GateDecision::default());
-        let (mut uncounted, mut new_streams) = (BTreeSet::new(), 0);
+        let evidence = AssetEvidence { group, snapshots };
+        let mut decision = GateDecision { upgrade: Upgrade::of(group), ..GateDecision::default() };
+        let (mut uncounted, mut new_streams, mut gaps) = (BTreeSet::new(), 0, KnownGaps::default());
         let mut cannot_write: BTreeSet<PeerId> =
             stopping.iter().copied().filter(|peer| snapshots.cannot_write(*peer).is_some()).collect();
+        let is_among = |key: &_, names: &[String]| names.iter().any(|text| snapshots.is_named(key, text));
+        let stopped: BTreeMap<_, _> = stopped_streams(snapshots, group, &stopping).collect();
         for asset in snapshots.assets() {
             cannot_write.extend(asset.members(ReplicaState::cannot_write));
-            let remaining = RemainingReplicas::of(&asset, evidence, &stopping);
-            let is_ignored = stop.ignore.iter().any(|text| snapshots.is_named(asset.key, text));
+            gaps.add(&asset, &snapshots.later);
+            let accepts_difference = is_among(asset.key, &stop.accept_difference);
+            let remaining = RemainingReplicas::of(&asset, evidence, stop, &stopping, accepts_difference);
+            let is_ignored = is_among(asset.key, &stop.ignore);
             let counts = remaining.is_touched && !is_ignored;
             new_streams += u64::from(counts && asset.change == Some(Change::Created));
-            let list = remaining.list(stop);
+            let list = remaining.list(stop).filter(|_| !stopped.contains_key(asset.key));
             if let Some(difference) = asset.comparison.difference.filter(|_| counts).map(describe_difference)
             {
                 let AssetQuorum { mut asset, quorum, .. } = remaining.describe(evidence);
                 asset.reason = Some(difference);
                 decision.diverged.push(DivergedStream { asset, group: quorum.group });
             }
-            let list = match list {
-                Some(DecisionList::Blocking | DecisionList::Changing) if is_ignored => &mut decision.ignored,
-                Some(DecisionList::Blocking) => &mut decision.blocking,
-                Some(DecisionList::Changing) => &mut decision.changing,
-                Some(DecisionList::Interrupted) => &mut decision.interrupted,
-                None => {
-                    uncounted.extend((counts && asset.change.is_none()).then_some(asset.uncounted));
-                    continue;
-                }
-            };
-            list.push(remaining.describe(evidence));
+            match list {
+                Some(list) => list.of(&mut decision, is_ignored).push(remaining.describe(evidence)),
+                None => uncounted.extend((counts && asset.change.is_none()).then_some(asset.uncounted)),
+            }
+        }
+        for (key, stream) in stopped {
+            DecisionList::Blocking.of(&mut decision, is_among(&key, &stop.ignore)).push(stream);
         }
         decision
             .notes
@@ -105,7 +119,7 @@ impl AssetDecision {
                 decision.record(EvidenceKind::WriteErrors, Err(why));
             }
         }
-        Self { stopping, decision, uncounted }
+        Self { stopping, decision, uncounted, gaps }
     }
 }
 
@@ -189,12 +203,22 @@ struct RemainingReplicas<'a> {
     /// stream's replicas and they are all voting. Otherwise this stream's gaps would block the repair of
     /// other streams.
     stops_only_replicas_with_gaps: bool,
-    /// A stopping server that persistently has more messages than every remaining in-sync replica.
+    /// A stopping server that persistently has more messages than every remaining in-sync replica, unless nobody
+    /// needs them.
     fullest: Option<PeerId>,
+    server_bug: Option<RestartLoss>,
+    /// The higher last sequence that a watcher has seen. It will page once it has confirmed the loss.
+    fallen_from: Option<u64>,
 }
 
 impl<'a> RemainingReplicas<'a> {
-    fn of(asset: &'a JudgedAsset<'a>, evidence: AssetEvidence<'_>, stopping: &BTreeSet<PeerId>) -> Self {
+    fn of(
+        asset: &'a JudgedAsset<'a>,
+        evidence: AssetEvidence<'_>,
+        stop: &StopRequest,
+        stopping: &BTreeSet<PeerId>,
+        accepts_difference: bool,
+    ) -> Self {
         let (going, mut staying): (Vec<_>, Vec<_>) = asset
             .replicas
             .iter()
@@ -227,9 +251,19 @@ impl<'a> RemainingReplicas<'a> {
         let stops_only_replicas_with_gaps = has_one_in_sync
             && voting.count() >= if going.is_empty() { size.max(needed) } else { needed }
             && going.iter().all(|(_, own)| own.state == ReplicaState::Gap);
-        let fullest = going.iter().map(|(peer, _)| *peer).find(|other| {
-            has_one_in_sync && in_sync().all(|(peer, _)| asset.comparison.shortfall(*peer, *other).is_some())
-        });
+        let is_fullest = |(other, own): &&(PeerId, JudgedReplica)| {
+            // The extra messages of a full replica prove no gap, but in memory, a restart would discard them.
+            let any_counts = stop.strict || (asset.in_memory && is_full(own));
+            in_sync().all(|(peer, _)| {
+                asset.comparison.may_lack_needed(*peer, *other)
+                    || (any_counts && asset.comparison.shortfall(*peer, *other).is_some())
+            })
+        };
+        let fullest = going
+            .iter()
+            .find(is_fullest)
+            .filter(|_| has_one_in_sync && !accepts_difference)
+            .map(|(peer, _)| *peer);
         let is_at_limit =
             |peer| evidence.snapshots.earlier.servers.get(peer).is_some_and(|it| it.reached_limits.any());
         // With more servers than replicas, every full server could otherwise be refused for another one's stream.
@@ -247,15 +281,22 @@ impl<'a> RemainingReplicas<'a> {
                 || is_a_repair(asset, evidence.group, &going, &staying, is_at_stake),
             stops_only_replicas_with_gaps,
             fullest,
+            server_bug: RestartLoss::by_server_bug(stop, asset, evidence.group, &going),
+            fallen_from: evidence.snapshots.inventory.as_ref().and_then(|it| it.fallen_from(asset)),
             staying,
         }
     }
 
     fn list(&self, stop: &StopRequest) -> Option<DecisionList> {
-        // The extra messages of a full replica prove no gap, but in memory, a restart would discard them.
-        let is_emptied = |peer| self.asset.in_memory && self.asset.replicas.get(&peer).is_some_and(is_full);
-        let may_discard_messages = self.fullest.is_some_and(|peer| stop.strict || is_emptied(peer));
-        self.list_by_states(stop).or(may_discard_messages.then_some(DecisionList::Changing))
+        match self.list_by_states(stop) {
+            Some(DecisionList::Blocking) => Some(DecisionList::Blocking),
+            _ if self.server_bug.is_some() => Some(DecisionList::Blocking),
+            _ if self.fallen_from.is_some() => Some(DecisionList::Changing),
+            // A file stream accepts no writes while it is interrupted, so its fullest replica returns as it was.
+            Some(DecisionList::Interrupted) if !self.asset.in_memory => Some(DecisionList::Interrupted),
+            _ if self.fullest.is_some() => Some(DecisionList::Changing),
+            list @ (Some(DecisionList::Interrupted | DecisionList::Changing) | None) => list,
+        }
     }
 
     fn list_by_states(&self, stop: &StopRequest) -> Option<DecisionList> {
@@ -281,8 +322,7 @@ impl<'a> RemainingReplicas<'a> {
                 DecisionList::Blocking
             });
         }
-        // A caller that stops every replica of a memory stream is assumed to accept the loss of its messages,
-        // unless `keep_messages` is set.
+        // Without `keep_messages`, the caller accepts the loss of a memory stream only if all its replicas stop.
         let must_keep = stop.keep_messages || asset.replicas.len() - self.staying.len() < size;
         let may_be_in_memory =
             (asset.in_memory && asset.has_messages) || asset.change == Some(Change::Created);
@@ -323,12 +363,22 @@ impl<'a> RemainingReplicas<'a> {
         });
         let because: BTreeSet<String> = flawed.map(|(peer, own)| self.why(evidence, *peer, own)).collect();
         let membership = describe_membership(members, size - members, asset.voters - members);
-        let because = because.into_iter().chain(membership).collect();
+        let fallen = self.fallen_from.map(|earlier| {
+            format!(
+                "its last sequence fell from at least {} to {}",
+                thousands(earlier),
+                thousands(asset.sequence)
+            )
+        });
+        let because = because.into_iter().chain(membership).chain(fallen).collect();
+        let loss = loses_messages.then_some(RestartLoss::OnlyCopyInMemory).or(self.server_bug);
         let online = asset.members(|state| state != ReplicaState::Offline).count();
         AssetQuorum {
             asset: AffectedAsset::new(asset.key, &evidence.snapshots.earlier.accounts, size, online),
             quorum: RemainingQuorum { group: evidence.group.key.clone(), in_sync, needed, because },
-            loses_messages,
+            loses_messages: loss.is_some(),
+            loss,
+            is_scaling: members != size || asset.change == Some(Change::Members),
             has_gap: asset.members(|state| state == ReplicaState::Gap).next().is_some(),
             may_have_holes: self.fullest.is_some(),
             broken: replication::AssetCondition::of(asset).is_broken()
@@ -341,8 +391,6 @@ impl<'a> RemainingReplicas<'a> {
         let name = listed.map_or_else(|| evidence.group.label_of(peer), ToString::to_string);
         let key = self.asset.key;
         let description = describe_replica(&name, own.state);
-        let accounts =
-            evidence.snapshots.later.servers.get(&peer).and_then(|server| server.accounts.as_ref());
         match (own.state, evidence.snapshots.later.health.get(&(key.clone(), peer))) {
             (ReplicaState::Offline, _) => evidence
                 .snapshots
@@ -363,15 +411,25 @@ impl<'a> RemainingReplicas<'a> {
             (ReplicaState::Behind, _) => {
                 format!("{name} is at sequence {} of {}", own.sequence, self.asset.target)
             }
-            (ReplicaState::Gap, _) => {
+            (ReplicaState::Gap, _) if self.asset.comparison.is_foreign(peer) => {
+                format!(
+                    "{name} is missing messages that another replica has, and holds others in their place"
+                )
+            }
+            (ReplicaState::Gap, _) if own.missing > 0 => {
                 format!("{name} is missing {} that another replica has", counted(own.missing, "message"))
             }
             (ReplicaState::Missing, health) => {
-                let is_off = accounts.is_some_and(|accounts| !accounts.contains(&key.account));
+                let is_off =
+                    evidence.snapshots.later.servers.get(&peer).is_some_and(|it| it.lacks_account_of(key));
                 let off = is_off
                     .then(|| format!(", and has JetStream disabled for account {}", printable(&key.account)));
                 let said = match health {
                     Some(UnlistedStreamHealth::Assigned(Some(error))) => format!(" (HEALTHZ: {error})"),
+                    // A server skips the health check of a stream with a setting that it doesn't know.
+                    Some(UnlistedStreamHealth::Assigned(None)) => {
+                        ", and may be too old for its settings".to_owned()
+                    }
                     _ => String::new(),
                 };
                 format!("{description}{}{said}", off.unwrap_or_default())

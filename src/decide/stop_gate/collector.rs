@@ -9,18 +9,20 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::StopRequest;
 use super::assets::AssetDecision;
 use super::decision::LAST_POLL_AGE_MAX;
 use super::evidence::{GateEvidence, WatcherResponse};
-use super::members::{has_announced_its_stop, may_miss_a_distant_peer, members};
+use super::members::{has_announced_its_stop, may_miss_a_distant_peer, members, meta_quorum};
 use super::routes::{RouteEvidence, RouteState, heartbeat_request, pairs};
 use super::snapshots::{GroupSnapshots, SnapshotRound};
+use super::{KnownGaps, StandaloneServers, StopRequest};
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
+use crate::decide::watcher_report::{GroupNames, WatcherReport};
 use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, ListDetail, SampleScope, TargetServer};
 use crate::observe::epoch::{EpochData, Plan};
+use crate::observe::inventory::Inventories;
 use crate::observe::replication;
 use crate::observe::view::{self, Answer, ClusterView, GroupView, History, PeerView};
 
@@ -64,6 +66,10 @@ pub(crate) enum GateRequest<'a> {
     Explain(&'a mut AssetSnapshot, Vec<(TargetServer, AssetKey, bool)>),
     /// Request the open alerts of a running watcher.
     Watcher(&'a mut WatcherResponse),
+    /// Request the inventories of a running watcher. The value stays `None` if it doesn't send them.
+    Inventories(&'a mut Option<Inventories>),
+    /// Connect to each known address, and request `JSZ` there if the server is one of those wanted.
+    Standalone(&'a mut StandaloneServers),
     /// Publish `PING.STATSZ` with each of these payloads and no reply subject, which triggers server
     /// heartbeats.
     Heartbeats(Vec<String>),
@@ -85,6 +91,8 @@ enum QueuedRequest {
     Sample(Name, SampleScope),
     Explain(Name, Vec<(TargetServer, AssetKey, bool)>),
     Watcher,
+    Inventories,
+    Standalone,
     Heartbeats(Vec<String>),
     PollThroughEach(BTreeSet<Name>),
 }
@@ -96,6 +104,7 @@ enum CollectorPhase {
     SecondPoll,
     EarlierLists,
     Health,
+    Inventories,
     LaterLists,
     Samples,
     Explanations,
@@ -151,13 +160,19 @@ pub(crate) struct EvidenceCollector {
     snapshots: BTreeMap<Name, GroupSnapshots>,
     assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
     watcher: WatcherResponse,
+    inventories: Option<Inventories>,
+    /// Whether a watcher keeps an inventory, but has not sent it.
+    lacks_inventory: bool,
+    known_gaps: KnownGaps,
+    standalone: StandaloneServers,
     heartbeats: usize,
     has_polled_through: bool,
     repeats: usize,
 }
 
 impl EvidenceCollector {
-    pub(crate) fn new(stops: Vec<StopRequest>) -> Self {
+    /// `known_gaps` are those that an earlier attempt has proved.
+    pub(crate) fn new(stops: Vec<StopRequest>, known_gaps: KnownGaps) -> Self {
         let (queued, polls, first, snapshots, assets, watcher) = Default::default();
         let (phase, heartbeats, has_polled_through, repeats) = (Some(CollectorPhase::FirstPoll), 0, false, 0);
         Self {
@@ -169,6 +184,10 @@ impl EvidenceCollector {
             snapshots,
             assets,
             watcher,
+            inventories: None,
+            lacks_inventory: false,
+            known_gaps,
+            standalone: StandaloneServers::default(),
             heartbeats,
             has_polled_through,
             repeats,
@@ -187,6 +206,7 @@ impl EvidenceCollector {
                 CollectorPhase::SecondPoll => self.poll_again(),
                 CollectorPhase::EarlierLists => self.list_once(now),
                 CollectorPhase::Health => self.check_health(),
+                CollectorPhase::Inventories => self.fetch_inventories(),
                 CollectorPhase::LaterLists => self.list_again(now),
                 CollectorPhase::Samples => self.sample(),
                 CollectorPhase::Explanations => self.explain(),
@@ -228,6 +248,8 @@ impl EvidenceCollector {
                 GateRequest::Explain(&mut self.snapshots.get_mut(&group)?.later, streams)
             }
             QueuedRequest::Watcher => GateRequest::Watcher(&mut self.watcher),
+            QueuedRequest::Inventories => GateRequest::Inventories(&mut self.inventories),
+            QueuedRequest::Standalone => GateRequest::Standalone(&mut self.standalone),
             QueuedRequest::Heartbeats(payloads) => GateRequest::Heartbeats(payloads),
             QueuedRequest::PollThroughEach(runs) => {
                 GateRequest::PollThroughEach(&mut self.polls.routes, runs)
@@ -237,12 +259,21 @@ impl EvidenceCollector {
 
     /// Returns the collected evidence; `None` if the servers were never polled.
     pub(crate) fn finish(self) -> Option<GateEvidence> {
-        let Self { first, polls, snapshots, assets, mut watcher, .. } = self;
+        let Self { first, polls, snapshots, assets, mut watcher, lacks_inventory, standalone, .. } = self;
         let first = first?;
         if let WatcherResponse::Received { report, .. } = &mut watcher {
             *report = std::mem::take(report).named_as_in(&first);
         }
-        Some(GateEvidence { first, last: polls.view?, snapshots, assets, routes: polls.routes, watcher })
+        Some(GateEvidence {
+            first,
+            last: polls.view?,
+            snapshots,
+            assets,
+            routes: polls.routes,
+            watcher,
+            lacks_inventory,
+            standalone,
+        })
     }
 
     /// Queues a second poll if the first was inconclusive. A silent peer may just need longer to reply, or be
@@ -267,7 +298,10 @@ impl EvidenceCollector {
         let first = self.polls.view.clone()?;
         for group in self.groups_of(&first) {
             let key = || group.key.clone();
-            self.snapshots.insert(key(), GroupSnapshots::new(TargetServer::all_of(group), now));
+            self.snapshots.insert(
+                key(),
+                GroupSnapshots::new(TargetServer::all_of(group), self.known_gaps.clone(), now),
+            );
             self.queued.extend([
                 QueuedRequest::Lists(key(), SnapshotRound::Earlier, ListDetail::Configurations),
                 QueuedRequest::Voters(key()),
@@ -289,10 +323,26 @@ impl EvidenceCollector {
             let hiding = snapshots.may_hide_a_write_error();
             self.queued.extend(hiding.map(|target| QueuedRequest::SystemGroups(key.clone(), target.clone())));
         }
+        self.queued.push_back(QueuedRequest::Watcher);
+        Some(CollectorPhase::Inventories)
+    }
+
+    /// The transfer fits into the pause between the snapshots, and must precede the later one to be compared with it.
+    fn fetch_inventories(&mut self) -> Option<CollectorPhase> {
+        self.lacks_inventory = self.watcher.report().is_some_and(WatcherReport::keeps_inventory);
+        self.queued.extend(self.lacks_inventory.then_some(QueuedRequest::Inventories));
         Some(CollectorPhase::LaterLists)
     }
 
     fn list_again(&mut self, now: Stamp) -> Option<CollectorPhase> {
+        if let Some((inventories, report)) = self.inventories.take().zip(self.watcher.report()) {
+            self.lacks_inventory = false;
+            for (key, inventory) in
+                GroupNames::new(&report.groups, self.first.as_ref()?).rename_inventories(inventories)
+            {
+                self.snapshots.entry(key).and_modify(|snapshots| snapshots.adopt(inventory));
+            }
+        }
         for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_complete()) {
             let detail = replication::recheck_detail(&snapshots.earlier).unwrap_or(ListDetail::Streams);
             let again = snapshots.earlier.began.plus(SNAPSHOT_INTERVAL).max(now.plus(GAP_MIN));
@@ -332,12 +382,23 @@ impl EvidenceCollector {
             for group in stop.groups(first).unwrap_or_default() {
                 let snapshots = self.snapshots.get(&group.key)?;
                 let judge = |stopping| AssetDecision::judge(stop, stopping, group, snapshots);
-                let alternatives = alternatives(stop, group).into_iter().map(judge).collect();
+                let alternatives: Vec<_> = alternatives(stop, group).into_iter().map(judge).collect();
+                // Connecting to every server is costly during an outage, so do it only if it can change the answer.
+                let may_pass = |it: &AssetDecision| {
+                    it.decision.blocking.is_empty() && meta_quorum(group, &it.stopping).holds()
+                };
+                if stop.keep_messages && alternatives.iter().all(may_pass) {
+                    alternatives.iter().for_each(|it| self.standalone.look_for(group, &it.stopping));
+                }
                 self.assets.insert((stop.clone(), group.key.clone()), alternatives);
             }
         }
         self.polls.is_closing = true;
-        self.queued.extend([QueuedRequest::Watcher, QueuedRequest::Epoch(Duration::ZERO)]);
+        self.queued.extend((!self.standalone.wanted().is_empty()).then_some(QueuedRequest::Standalone));
+        // A watcher that was silent forbids an OK, and would only take its timeout again.
+        self.queued
+            .extend((!matches!(self.watcher, WatcherResponse::Silent)).then_some(QueuedRequest::Watcher));
+        self.queued.push_back(QueuedRequest::Epoch(Duration::ZERO));
         Some(CollectorPhase::LastPoll)
     }
 

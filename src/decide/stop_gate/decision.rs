@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::{DoomedServer, RestartLoss, Upgrade};
 use crate::base::name::{Name, ShortNames};
 use crate::base::stamp::{Stamp, human_duration, millis};
 use crate::decide::impact::AffectedAsset;
@@ -32,14 +33,16 @@ pub(crate) struct GateDecision {
     pub(crate) broken_routes: Vec<BrokenRoute>,
     /// A running watcher's alerts that block the stop.
     pub(crate) alerts: Vec<OpenAlert>,
+    /// The servers that would delete their streams when they start again.
+    #[serde(rename = "would_delete_streams", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) doomed: Vec<DoomedServer>,
     /// The streams and consumers that block the stop.
     pub(crate) blocking: Vec<AssetQuorum>,
     /// The streams and consumers that would be unavailable during the stop but don't block it, such as R1 and
     /// R2 streams.
     pub(crate) interrupted: Vec<AssetQuorum>,
     /// The streams and consumers on the stopping servers that cannot be evaluated because their replica set
-    /// is changing. With `strict`, or at the memory limit, also the streams whose replica with the most messages
-    /// would stop.
+    /// is changing, because their replica with the most messages would stop, or because they may have lost messages.
     pub(crate) changing: Vec<AssetQuorum>,
     /// Descriptions of the missing evidence that prevents an OK.
     pub(crate) unknown: Vec<String>,
@@ -64,6 +67,9 @@ pub(crate) struct GateDecision {
     /// For `--any`: the note about unreachable meta groups, which an OK does not cover.
     #[serde(skip)]
     pub(crate) unchecked_groups: Option<String>,
+    /// How far the servers are with an upgrade to nats-server 2.15, which can stall the scaling of a stream.
+    #[serde(skip)]
+    pub(crate) upgrade: Option<Upgrade>,
     /// The shortened server names for display. Empty if a server was not found, so that the suggested names
     /// are printed in full.
     #[serde(skip)]
@@ -88,9 +94,14 @@ pub(crate) struct AssetQuorum {
     pub(crate) asset: AffectedAsset,
     #[serde(flatten)]
     pub(crate) quorum: RemainingQuorum,
-    /// Whether the asset uses memory storage, and would lose its messages, its sequence or, as a consumer,
-    /// its position.
+    /// Whether the asset would lose messages, its sequence or, as a consumer, its position.
     pub(crate) loses_messages: bool,
+    /// How the asset would lose them.
+    #[serde(skip)]
+    pub(crate) loss: Option<RestartLoss>,
+    /// Whether the asset has fewer or more replicas than it should.
+    #[serde(skip)]
+    pub(crate) is_scaling: bool,
     /// Whether the asset has a fault that is unlikely to go away by waiting.
     pub(crate) broken: bool,
     /// Whether one of the asset's replicas is missing messages.
@@ -160,6 +171,14 @@ impl RemainingQuorum {
     }
 }
 
+impl AssetQuorum {
+    /// Returns an asset about which nothing is known but its quorum.
+    pub(super) fn new(asset: AffectedAsset, quorum: RemainingQuorum) -> Self {
+        let (loses_messages, loss, is_scaling, broken, has_gap, may_have_holes) = Default::default();
+        Self { asset, quorum, loses_messages, loss, is_scaling, broken, has_gap, may_have_holes }
+    }
+}
+
 impl BrokenRoute {
     pub(crate) fn description(&self) -> String {
         format!("{} and {} cannot reach each other", self.between[0], self.between[1])
@@ -185,7 +204,7 @@ impl GateDecision {
 
     pub(super) fn is_refused(&self) -> bool {
         let objects = !self.blocking.is_empty() || !self.alerts.is_empty() || !self.broken_routes.is_empty();
-        objects || !self.meta.iter().all(RemainingQuorum::holds)
+        objects || !self.doomed.is_empty() || !self.meta.iter().all(RemainingQuorum::holds)
     }
 
     pub(crate) fn has_checked(&self, kind: EvidenceKind) -> bool {
@@ -221,6 +240,8 @@ impl GateDecision {
         self.meta.dedup_by(|better, worst| better.group == worst.group);
         extend(&mut self.broken_routes, other.broken_routes, BrokenRoute::clone);
         extend(&mut self.alerts, other.alerts, |it| (it.check.clone(), it.group.clone(), it.peer.clone()));
+        extend(&mut self.doomed, other.doomed, |it| it.server.clone());
+        self.upgrade = self.upgrade.take().max(other.upgrade);
         extend(&mut self.unknown, other.unknown, String::clone);
         extend(&mut self.notes, other.notes, String::clone);
         extend(&mut self.diverged, other.diverged, |it| identity(&it.group, &it.asset));

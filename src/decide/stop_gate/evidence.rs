@@ -7,10 +7,10 @@ use super::decision::{BrokenRoute, EvidenceKind, GateDecision, RemainingQuorum, 
 use super::members::{has_stopped_following, is_out, members, meta_quorum};
 use super::routes::{RouteEvidence, RouteState, pairs};
 use super::snapshots::GroupSnapshots;
-use super::{REPLICATED, StopRequest, any};
+use super::{DoomedServer, KnownGaps, REPLICATED, StandaloneServers, StopRequest, any};
 use crate::base::name::{Name, PeerId, ShortNames, join_some, printable};
 use crate::base::stamp::Stamp;
-use crate::decide::advice::note_for_former_peer;
+use crate::decide::lost_data::describe_doubt;
 use crate::decide::open_alert::forbidding;
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
@@ -34,7 +34,7 @@ pub(crate) enum WatcherResponse {
 }
 
 impl WatcherResponse {
-    fn report(&self) -> Option<&WatcherReport> {
+    pub(super) fn report(&self) -> Option<&WatcherReport> {
         match self {
             Self::Received { report, .. } => Some(report),
             Self::Absent(_) | Self::Forbidden(_) | Self::Silent => None,
@@ -55,6 +55,9 @@ pub(crate) struct GateEvidence {
     pub(super) assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
     pub(super) routes: RouteEvidence,
     pub(super) watcher: WatcherResponse,
+    /// Whether a watcher keeps an inventory, but did not send it.
+    pub(super) lacks_inventory: bool,
+    pub(super) standalone: StandaloneServers,
 }
 
 impl GateEvidence {
@@ -71,7 +74,6 @@ impl GateEvidence {
         };
         let mut decision = GateDecision { short_names: self.short_names(), ..GateDecision::default() };
         groups.iter().for_each(|group| decision.merge(self.of_group(stop, group)));
-        decision.notes.extend(stop.servers.iter().filter_map(|name| note_for_former_peer(&self.last, name)));
         if let Some(unreachable) = unreachable.filter(|_| stop.group.is_none()) {
             let list =
                 if stop.any && unreachable.forbids_ok { &mut decision.unknown } else { &mut decision.notes };
@@ -93,11 +95,22 @@ impl GateEvidence {
         let is_unmatched = |text: &&String| {
             snapshots.iter().all(|snapshots| snapshots.is_complete() && !snapshots.has(text))
         };
-        let unmatched = stop.ignore.iter().filter(is_unmatched);
+        for (flag, names) in [("--ignore", &stop.ignore), ("--accept-difference", &stop.accept_difference)] {
+            let unmatched = names.iter().filter(is_unmatched);
+            decision
+                .notes
+                .extend(unmatched.map(|text| format!("{flag} {} matches no stream", printable(text))));
+        }
         decision
-            .notes
-            .extend(unmatched.map(|text| format!("--ignore {} matches no stream", printable(text))));
-        decision
+    }
+
+    /// Returns the gaps for the next attempt to remember; `None` if the streams could not all be listed.
+    pub(crate) fn gaps(&self) -> Option<KnownGaps> {
+        let is_complete =
+            !self.snapshots.is_empty() && self.snapshots.values().all(GroupSnapshots::is_complete);
+        let mut gaps = KnownGaps::default();
+        self.assets.values().flatten().for_each(|it| gaps.merge(&it.gaps));
+        is_complete.then_some(gaps)
     }
 
     /// Returns the summaries of an `ok-to-stop --any` decision to send to the watchers. Each meta group gets
@@ -137,6 +150,9 @@ impl GateEvidence {
             }
             decision.merge(own);
         }
+        let removed = DoomedServer::removed(stop, &self.last, last);
+        decision.may_not_stop.extend(removed.iter().filter(|_| stop.any).map(|it| it.server.clone()));
+        decision.doomed.extend(removed);
         decision
     }
 }
@@ -157,7 +173,17 @@ impl GroupStop<'_> {
         decision.unknown.extend(self.blind_spots(stop.strict));
         decision.record(EvidenceKind::Servers, Ok(self.evidence.last.epoch.opened));
         self.judge_routes(&mut decision);
+        let standalone = self
+            .stopping
+            .iter()
+            .filter(|peer| stop.keep_messages && self.evidence.standalone.has_streams(**peer));
+        decision.doomed.extend(
+            standalone.map(|peer| DoomedServer { server: self.last.label_of(*peer), removed: false }),
+        );
         self.judge_watcher_alerts(&mut decision);
+        if !decision.is_refused() && !self.stops_only_broken_servers() {
+            decision.unknown.extend(self.watcher_doubt());
+        }
         self.quote_failed_health_checks(&mut decision);
         // Missing voter counts matter only if the stop would otherwise be allowed. Extra voters can only
         // raise the quorum, so a refusal stands either way.
@@ -169,8 +195,14 @@ impl GroupStop<'_> {
 
     fn meta(&self) -> RemainingQuorum {
         let staying = members(self.last).map(|peer| peer.id).filter(|peer| !self.stopping.contains(peer));
-        let broken: BTreeMap<PeerId, String> =
-            staying.filter_map(|peer| Some((peer, self.snapshots.cannot_write(peer)?))).collect();
+        // The leader's list can show a peer as current before it has applied the meta log.
+        let is_counted = |peer: &PeerId| {
+            self.last.peer(*peer).is_some_and(|it| it.answer == Answer::Member && !is_out(it))
+        };
+        let not_current = |peer| self.snapshots.is_not_current(peer).filter(|_| is_counted(&peer));
+        let broken: BTreeMap<PeerId, String> = staying
+            .filter_map(|peer| Some((peer, self.snapshots.cannot_write(peer).or_else(|| not_current(peer))?)))
+            .collect();
         let mut left = meta_quorum(self.last, &self.stopping.iter().chain(broken.keys()).copied().collect());
         for (peer, why) in broken {
             // Before 2.14, a leader that cannot write stays leader, so the others elect no new one. The meta
@@ -230,6 +262,16 @@ impl GroupStop<'_> {
             );
             decision.record(EvidenceKind::Routes, Err(why));
         }
+    }
+
+    /// Returns why a watcher cannot rule out yet that the last restart has lost messages. The next one would too.
+    fn watcher_doubt(&self) -> Option<String> {
+        if self.evidence.lacks_inventory {
+            return Some("a watcher is running, but did not send its inventory of the streams".to_owned());
+        }
+        let doubt =
+            self.snapshots.inventory.as_ref()?.doubt(self.last, self.evidence.last.epoch.closed.wall_ns())?;
+        Some(describe_doubt(doubt, self.last))
     }
 
     fn judge_watcher_alerts(&self, decision: &mut GateDecision) {

@@ -1,7 +1,9 @@
 //! Serves the requests of `ok-to-stop` from a [`FakeCluster`], whose servers can all reach each other and
 //! don't respond to `STATSZ`.
 
-use super::{EvidenceCollector, GateDecision, GateEvidence, GateRequest, StopRequest, WatcherResponse};
+use super::{
+    EvidenceCollector, GateDecision, GateEvidence, GateRequest, KnownGaps, StopRequest, WatcherResponse,
+};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 
 /// Responds to one request on behalf of the fake cluster.
@@ -20,11 +22,13 @@ pub(crate) fn answer(cluster: &mut FakeCluster, request: GateRequest<'_>) {
         }
         GateRequest::Sample(snapshot, targets, scope) => snapshot.add_sample(cluster.sample(&scope, targets)),
         // These requests need no response: the fake cluster includes Raft voters in its stream listings, and
-        // has no write errors.
+        // has no write errors, watchers or standalone servers.
         GateRequest::Voters(..)
         | GateRequest::Health(..)
         | GateRequest::SystemGroups(..)
-        | GateRequest::Heartbeats(_) => {}
+        | GateRequest::Heartbeats(_)
+        | GateRequest::Inventories(_)
+        | GateRequest::Standalone(_) => {}
     }
 }
 
@@ -32,9 +36,18 @@ pub(crate) fn answer(cluster: &mut FakeCluster, request: GateRequest<'_>) {
 pub(crate) fn gather(
     cluster: &mut FakeCluster,
     stop: &StopRequest,
+    answer: impl FnMut(&mut FakeCluster, GateRequest<'_>),
+) -> GateEvidence {
+    gather_knowing(cluster, stop, KnownGaps::default(), answer)
+}
+
+pub(crate) fn gather_knowing(
+    cluster: &mut FakeCluster,
+    stop: &StopRequest,
+    gaps: KnownGaps,
     mut answer: impl FnMut(&mut FakeCluster, GateRequest<'_>),
 ) -> GateEvidence {
-    let mut collector = EvidenceCollector::new(vec![stop.clone()]);
+    let mut collector = EvidenceCollector::new(vec![stop.clone()], gaps);
     loop {
         collector.advance(cluster.now);
         match collector.request(cluster.now) {

@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
+use super::KnownGaps;
 use crate::base::name::PeerId;
 use crate::base::stamp::{Stamp, between};
 use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, RaftzSupport, TargetServer};
+use crate::observe::inventory::Inventory;
 use crate::observe::replication::{self, Change, JudgedAsset, ReplicaState};
 
 /// The maximum number of missing replicas for which the server is asked why the replica is missing.
@@ -29,11 +31,20 @@ pub(super) struct GroupSnapshots {
     pub(super) earlier: AssetSnapshot,
     pub(super) later: AssetSnapshot,
     last: Option<AssetSnapshot>,
+    /// A watcher's inventory from before the later snapshot.
+    pub(super) inventory: Option<Inventory>,
+    pub(super) known_gaps: KnownGaps,
 }
 
 impl GroupSnapshots {
-    pub(super) fn new(targets: Vec<TargetServer>, now: Stamp) -> Self {
-        Self { targets, earlier: AssetSnapshot::new(now), later: AssetSnapshot::new(now), last: None }
+    pub(super) fn new(targets: Vec<TargetServer>, known_gaps: KnownGaps, now: Stamp) -> Self {
+        let (earlier, later) = (AssetSnapshot::new(now), AssetSnapshot::new(now));
+        Self { targets, earlier, later, last: None, inventory: None, known_gaps }
+    }
+
+    pub(super) fn adopt(&mut self, inventory: Inventory) {
+        self.known_gaps.merge(&KnownGaps::of_inventory(&inventory));
+        self.inventory = Some(inventory);
     }
 
     /// Starts the earlier, later or last snapshot of the streams. Returns the empty snapshot to fill, and the
@@ -75,13 +86,22 @@ impl GroupSnapshots {
         Some(format!("{} cannot write ({error})", target.name))
     }
 
+    /// Describes the server's meta layer, if its health check says that it is not working.
+    pub(super) fn is_not_current(&self, server: PeerId) -> Option<String> {
+        let error = self.earlier.faults.meta_error(server)?;
+        let target = self.targets.iter().find(|target| target.peer == server)?;
+        Some(format!("{} reports \"{error}\"", target.name))
+    }
+
     /// Evaluates the replicas of each stream and consumer, except those whose stream was gone in the third
     /// snapshot.
     pub(super) fn assets(&self) -> impl Iterator<Item = JudgedAsset<'_>> {
         let exists = |asset: &JudgedAsset<'_>| {
             self.last.as_ref().is_none_or(|last| last.assets.contains_key(&asset.key.stream()))
         };
-        replication::judge(&self.earlier, &self.later).filter(exists)
+        replication::judge(&self.earlier, &self.later)
+            .filter(exists)
+            .map(|it| self.known_gaps.apply(it, &self.later))
     }
 
     /// Whether a stream may have been deleted while the servers were being queried, one after the other. A
@@ -115,7 +135,11 @@ impl GroupSnapshots {
 
     /// Whether `ACCOUNT` or `ACCOUNT/STREAM` matches this asset.
     pub(super) fn is_named(&self, key: &AssetKey, text: &str) -> bool {
-        let name = self.earlier.accounts.get(&key.account).or_else(|| self.later.accounts.get(&key.account));
+        let remembered = self.inventory.iter().map(|inventory| &*inventory.accounts);
+        let name = [&self.earlier.accounts, &self.later.accounts]
+            .into_iter()
+            .chain(remembered)
+            .find_map(|it| it.get(&key.account));
         let accounts = [&*key.account].into_iter().chain(name.map(String::as_str));
         let mut rests = accounts.filter_map(|account| text.strip_prefix(account));
         rests.any(|rest| rest.is_empty() || rest.strip_prefix('/') == Some(&key.stream))
@@ -123,6 +147,8 @@ impl GroupSnapshots {
 
     /// Whether `ACCOUNT` or `ACCOUNT/STREAM` matches any asset.
     pub(super) fn has(&self, text: &str) -> bool {
+        let placements = self.inventory.iter().flat_map(|inventory| inventory.placements.iter());
         self.earlier.assets.keys().chain(self.later.assets.keys()).any(|key| self.is_named(key, text))
+            || placements.flat_map(|it| it.stream_keys()).any(|key| self.is_named(&key, text))
     }
 }

@@ -1,3 +1,5 @@
+mod losses;
+
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -14,6 +16,10 @@ fn stop(servers: &[u8]) -> StopRequest {
         servers: servers.iter().map(|server| format!("s{server}")).collect(),
         ..StopRequest::default()
     }
+}
+
+fn accepting_loss(servers: &[u8]) -> StopRequest {
+    StopRequest { keep_messages: false, ..stop(servers) }
 }
 
 fn look(cluster: &mut FakeCluster, history: &mut History) -> ClusterView {
@@ -78,30 +84,31 @@ fn any_flag_agrees_with_checking_each_server() {
 #[test]
 fn r1_and_r2_streams_block_stop_only_when_strict() {
     let mut cluster = FakeCluster::new(3, &[("ONE", &[2]), ("TWO", &[1, 2]), ("OTHER", &[3])]);
-    let decision = ask(&cluster, &stop(&[2]));
+    let decision = ask(&cluster, &accepting_loss(&[2]));
     let listed: Vec<_> =
         decision.interrupted.iter().map(|it| (&*it.asset.stream, it.loses_messages)).collect();
     assert_eq!((decision.safety(), listed), (Safe, vec![("ONE", true), ("TWO", false)]));
-    assert_eq!(ask(&cluster, &StopRequest { strict: true, ..stop(&[2]) }).safety(), Unsafe);
+    assert_eq!(ask(&cluster, &StopRequest { strict: true, ..accepting_loss(&[2]) }).safety(), Unsafe);
     // The last replica of an R3 stream, without a Raft node, looks like an R1 stream except for its
     // configuration.
     cluster.change(2, "ONE", "/config/num_replicas", 3);
-    assert_eq!(ask(&cluster, &stop(&[2])).safety(), Unsafe);
+    assert_eq!(ask(&cluster, &accepting_loss(&[2])).safety(), Unsafe);
 }
 
-/// Losing a memory consumer's position blocks the stop with `keep_messages`, and is reported otherwise.
+/// Losing a memory consumer's position blocks the stop, and is reported if the caller accepts it.
 #[test]
-fn losing_memory_consumer_position_blocks_stop_with_keep_messages() {
+fn losing_memory_consumer_position_blocks_stop() {
     for (storage, mem_storage, is_lost) in
         [("file", true, true), ("memory", false, true), ("file", false, false)]
     {
         let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1])]);
         cluster.change_all("S", "/config/storage", storage);
         cluster.change(1, "S", "/consumer_detail/0/config/mem_storage", mem_storage);
-        let keeping = ask(&cluster, &StopRequest { keep_messages: true, ..stop(&[1]) });
+        let keeping = ask(&cluster, &stop(&[1]));
         assert_eq!(keeping.safety(), if is_lost { Unsafe } else { Safe }, "{storage}");
         let text =
-            crate::tools::stop_report::StopReport::new(&stop(&[1]), &ask(&cluster, &stop(&[1]))).text();
+            crate::tools::stop_report::StopReport::new(&stop(&[1]), &ask(&cluster, &accepting_loss(&[1])))
+                .text();
         let says_so = text.starts_with("OK to stop s1, but 1 consumer in memory will lose its position\n");
         assert_eq!(says_so, is_lost, "{text}");
     }
@@ -109,9 +116,8 @@ fn losing_memory_consumer_position_blocks_stop_with_keep_messages() {
 
 #[test]
 fn stop_must_leave_a_complete_replica_of_memory_stream() {
-    let keeping = |servers| StopRequest { keep_messages: true, ..stop(servers) };
     let answers = |cluster: &FakeCluster, servers| {
-        [stop(servers), keeping(servers)].map(|it| ask(cluster, &it).safety())
+        [accepting_loss(servers), stop(servers)].map(|it| ask(cluster, &it).safety())
     };
     let two = FakeCluster::new(5, &[("S", &[1, 2])]);
     assert_eq!((answers(&two, &[1]), answers(&two, &[1, 2])), ([Safe; 2], [Safe, Unsafe]));
@@ -139,7 +145,7 @@ fn stop_must_leave_a_complete_replica_of_memory_stream() {
     assert_eq!(answers(&origin, &[1]), [Safe, Unsafe]);
     origin.store(1, "S", [0, 0, 0]);
     assert_eq!(answers(&origin, &[1]), [Safe; 2]);
-    let in_use = ask_while(one, &keeping(&[1]), |cluster, _| cluster.store(1, "S", [1002, 1001, 0]));
+    let in_use = ask_while(one, &stop(&[1]), |cluster, _| cluster.store(1, "S", [1002, 1001, 0]));
     assert_eq!(in_use.safety(), Unsafe);
 }
 
@@ -473,6 +479,6 @@ proptest! {
         let is_kept = members.len() == 1 || whole > 0 || members.iter().all(|server| stopped.contains(server));
         let is_kept = is_kept || !members.iter().any(goes);
         let safe = (1..=5).filter(stays).count() >= 3 && if members.len() < 3 { is_kept } else { whole * 2 > members.len() };
-        prop_assert_eq!(ask(&cluster, &stop(&stopped)).safety(), if safe { Safe } else { Unsafe });
+        prop_assert_eq!(ask(&cluster, &accepting_loss(&stopped)).safety(), if safe { Safe } else { Unsafe });
     }
 }

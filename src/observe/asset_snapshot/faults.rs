@@ -42,6 +42,9 @@ pub(crate) struct HealthCheck {
     quotes: BTreeMap<AssetKey, Arc<str>>,
     /// Set if the server cannot write its meta log, in which case it does not check its replicas.
     pub(crate) meta_write_error: Option<Arc<str>>,
+    /// Any other error about the meta layer, such as "not current with the meta leader". The server does not check
+    /// its replicas then either.
+    pub(crate) meta_error: Option<Arc<str>>,
     /// The Raft nodes of consumers that are not in the snapshot, by Raft group name; `None` if `RAFTZ` was
     /// not requested.
     pub(super) unlisted_consumers: Option<BTreeMap<Box<str>, ConsumerNode>>,
@@ -137,7 +140,7 @@ impl HealthCheck {
                 // After a server-level error, such as a missing meta leader, no replica is checked.
                 (None, _) => match error.strip_prefix(META_WRITE_ERROR) {
                     Some(error) => check.meta_write_error = Some(redacted(error)),
-                    None => return Err(format!("it reports \"{}\"", redacted(&error))),
+                    None => check.meta_error = Some(redacted(&error)),
                 },
             }
         }
@@ -162,13 +165,15 @@ impl HealthCheck {
         self.health_errors.extend(other.health_errors);
         self.quotes.extend(other.quotes.into_iter().take(QUOTES_MAX.saturating_sub(self.quotes.len())));
         self.meta_write_error = self.meta_write_error.take().or(other.meta_write_error);
+        self.meta_error = self.meta_error.take().or(other.meta_error);
     }
 
     /// Returns why the server skipped checking its replicas, if it did.
-    pub(crate) fn unchecked_reason(&self) -> Option<&'static str> {
-        self.meta_write_error
-            .as_ref()
-            .map(|_| "it cannot write its meta log, so it did not check its replicas")
+    pub(crate) fn unchecked_reason(&self) -> Option<String> {
+        match (&self.meta_write_error, &self.meta_error) {
+            (Some(_), _) => Some("it cannot write its meta log, so it did not check its replicas".to_owned()),
+            (None, error) => error.as_ref().map(|error| format!("it reports \"{error}\"")),
+        }
     }
 
     /// Whether the health check found an error that may be transient, and so needs a second check.
@@ -263,9 +268,12 @@ impl FaultReports {
     }
 
     /// Returns the servers whose health check failed or skipped the replicas, each with the reason.
-    pub(crate) fn unchecked(&self) -> impl Iterator<Item = (PeerId, &str)> {
+    pub(crate) fn unchecked(&self) -> impl Iterator<Item = (PeerId, String)> {
         self.checks.iter().filter_map(|(server, check)| {
-            Some((*server, check.as_ref().map_or_else(|why| Some(why.as_str()), |it| it.unchecked_reason())?))
+            Some((
+                *server,
+                check.as_ref().map_or_else(|why| Some(why.clone()), HealthCheck::unchecked_reason)?,
+            ))
         })
     }
 
@@ -278,6 +286,11 @@ impl FaultReports {
             Some(error) => error.clone(),
             None => Some("its Raft node has stopped".into()),
         })
+    }
+
+    /// Returns what a server's health check says is wrong with its meta layer, other than a write error.
+    pub(crate) fn meta_error(&self, server: PeerId) -> Option<&str> {
+        self.checks.get(&server)?.as_ref().ok()?.meta_error.as_deref()
     }
 
     /// Returns the original text of one of the replica errors in a server's `HEALTHZ` reply.
@@ -418,11 +431,12 @@ mod tests {
     fn rejects_healthz_reply_without_replica_health() {
         let no_leader =
             json!({"type": "JETSTREAM", "error": "JetStream is not current with the meta leader"});
+        let unchecked = check(&[no_leader]).unchecked_reason().unwrap();
+        assert_eq!(unchecked, r#"it reports "JetStream is not current with the meta leader""#);
         for data in [
             json!(null),
             json!([]),
             json!({"status": "unavailable", "error": "JetStream not enabled"}),
-            json!({"status": "error", "errors": [no_leader]}),
             json!({"status": "error", "errors": [{"stream": 7}]}),
         ] {
             assert!(read(&data).is_err(), "{data}");

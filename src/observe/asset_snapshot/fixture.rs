@@ -24,6 +24,14 @@ pub(crate) struct FakeCluster {
     pub(crate) mute: BTreeSet<u8>,
     /// Servers that are running with JetStream disabled.
     pub(crate) disabled: BTreeSet<u8>,
+    /// Servers that were removed from the meta group while they were running.
+    pub(crate) removed: BTreeSet<u8>,
+    /// Servers on which the account has no JetStream.
+    pub(crate) without_account: BTreeSet<u8>,
+    /// The error of `HEALTHZ` for a stream that is assigned but not listed.
+    pub(crate) health_error: &'static str,
+    /// Servers that are catching up with the Raft log of every stream.
+    pub(crate) replaying: BTreeSet<u8>,
     /// Servers that are over their memory limit.
     pub(crate) full: BTreeSet<u8>,
     /// How many bytes each server has on disk.
@@ -42,12 +50,17 @@ pub(crate) struct FakeCluster {
     /// value.
     pub(crate) changes: Vec<(u8, String, &'static str, Value)>,
     pub(crate) version: &'static str,
+    /// The servers that run 2.15.4 instead of `version`.
+    pub(crate) upgraded: BTreeSet<u8>,
     /// The sizes of the Raft groups that have more voters than replicas. `None` makes `RAFTZ` requests fail.
     pub(crate) voters: Option<BTreeMap<String, usize>>,
     pub(crate) rejects_healthz: bool,
     /// The restarted servers, with one entry per restart.
     pub(crate) restarts: Vec<u8>,
 }
+
+/// Ten minutes before a new cluster's clock.
+const FIRST_MESSAGE: &str = "2027-01-15T07:50:00Z";
 
 fn peer(server: u8) -> PeerId {
     PeerId::of_server(&format!("s{server}"))
@@ -70,6 +83,10 @@ impl FakeCluster {
             dead,
             mute,
             disabled: BTreeSet::new(),
+            removed: BTreeSet::new(),
+            without_account: BTreeSet::new(),
+            health_error: "stream not found",
+            replaying: BTreeSet::new(),
             full: BTreeSet::new(),
             stored_bytes: 0,
             unheard: None,
@@ -79,6 +96,7 @@ impl FakeCluster {
             assets,
             changes,
             version,
+            upgraded: BTreeSet::new(),
             voters,
             rejects_healthz: false,
             restarts,
@@ -153,7 +171,8 @@ impl FakeCluster {
     }
 
     pub(crate) fn reply(&self, server: u8) -> Value {
-        let own = || self.assets.iter().filter(|(_, members)| members.contains(&server));
+        let accounts = usize::from(!self.without_account.contains(&server));
+        let own = || self.assets.iter().filter(|(_, members)| members.contains(&server) && accounts > 0);
         let stream = |(name, members): (&String, &Vec<u8>)| {
             let consumers = own().filter_map(|(path, members)| {
                 let name = path.strip_prefix(name)?.strip_prefix('/')?;
@@ -162,11 +181,11 @@ impl FakeCluster {
                     "deliver_policy": "all", "mem_storage": false});
                 Some(json!({"name": name, "cluster": self.group(server, path, members), "config": config,
                     "delivered": {"consumer_seq": 1000, "stream_seq": 0}, "ack_floor": {"stream_seq": 0},
-                    "num_pending": 0, "num_redelivered": 0}))
+                    "num_pending": 0, "num_ack_pending": 0, "num_redelivered": 0}))
             });
             let mut stream = json!({"name": name, "cluster": self.group(server, name, members),
                 "created": "2020-01-01T00:00:00Z", "consumer_detail": consumers.collect::<Value>(),
-                "state": {"first_seq": 1, "first_ts": self.ago(600), "last_seq": 1000, "messages": 1000,
+                "state": {"first_seq": 1, "first_ts": FIRST_MESSAGE, "last_ts": FIRST_MESSAGE, "last_seq": 1000, "messages": 1000,
                     "num_subjects": 1},
                 "config": {"num_replicas": members.len(), "storage": "memory", "retention": "limits",
                     "max_age": 0, "max_bytes": -1, "max_msgs": -1, "deny_delete": false,
@@ -179,20 +198,23 @@ impl FakeCluster {
         };
         let streams: Vec<Value> =
             own().filter(|(name, _)| !name.contains('/')).map(stream).filter(Value::is_object).collect();
-        let all: Vec<u8> = (1..=self.size).collect();
+        let all: Vec<u8> = (1..=self.size).filter(|it| !self.removed.contains(it)).collect();
         let cluster = if self.in_west.contains(&server) { "west" } else { "c" };
+        let version = if self.upgraded.contains(&server) { "2.15.4" } else { self.version };
         let has_jetstream = !self.disabled.contains(&server);
         let info = json!({"name": format!("s{server}"), "id": self.id(server), "cluster": cluster,
-            "ver": self.version, "jetstream": has_jetstream, "seq": self.now.steady_ns()});
-        if !has_jetstream {
+            "ver": version, "jetstream": has_jetstream, "seq": self.now.steady_ns()});
+        if !has_jetstream || self.removed.contains(&server) {
             return json!({"server": info, "data": {"disabled": true, "now": self.ago(0)}});
         }
+        let details = &[json!({"id": "AKEY", "name": "APP", "stream_detail": streams})][..accounts];
         json!({
             "server": info,
-            "data": {"streams": streams.len(), "consumers": own().count() - streams.len(), "total": 1,
+            "data": {"streams": streams.len(), "consumers": own().count() - streams.len(), "total": accounts,
+                "accounts": accounts,
                 "memory": if self.full.contains(&server) { 1_001 } else { 1 }, "config": {"max_memory": 1_000},
                 "storage": self.stored_bytes, "now": self.ago(0), "meta_cluster": self.cluster(server, &all, true),
-                "account_details": [{"id": "AKEY", "name": "APP", "stream_detail": streams}]},
+                "account_details": details},
         })
     }
 
@@ -232,8 +254,14 @@ impl FakeCluster {
     pub(crate) fn snapshot(&self, mut snapshot: AssetSnapshot, targets: &[TargetServer]) -> AssetSnapshot {
         targets.iter().for_each(|target| snapshot.add(target, self.list(target)));
         for target in targets.iter().filter(|target| target.raftz() != RaftzSupport::Absent) {
+            let replaying = self.replaying.iter().any(|server| peer(*server) == target.peer);
             let groups =
-                self.voters.iter().flatten().map(|(name, size)| (name.clone(), json!({"size": size})));
+                self.assets.iter().filter(|_| replaying).map(|(name, members)| {
+                    (name.clone(), json!({"size": members.len(), "catching_up": true}))
+                });
+            let groups = groups.chain(
+                self.voters.iter().flatten().map(|(name, size)| (name.clone(), json!({"size": size}))),
+            );
             let reply = api_reply(target, &json!({"AKEY": groups.collect::<serde_json::Map<_, _>>()}));
             let reply = self.voters.as_ref().map(|_| vec![reply]).ok_or("no permission".to_owned());
             snapshot.add_voters(target, ["AKEY".into()], reply);
@@ -245,8 +273,9 @@ impl FakeCluster {
     pub(crate) fn explain(&self, snapshot: &mut AssetSnapshot, streams: Vec<(TargetServer, AssetKey, bool)>) {
         for (target, key, is_replicated) in streams {
             if !self.rejects_healthz && target.health_request(&key, is_replicated).is_some() {
-                let code = if self.assets.contains_key(&*key.stream) { 503 } else { 404 };
-                let reply = api_reply(&target, &json!({"status_code": code, "error": "stream not found"}));
+                let members = self.assets.get(&*key.stream).into_iter().flatten();
+                let code = if members.copied().map(peer).any(|it| it == target.peer) { 503 } else { 404 };
+                let reply = api_reply(&target, &json!({"status_code": code, "error": self.health_error}));
                 snapshot.add_health(target.peer, key, reply);
             }
         }

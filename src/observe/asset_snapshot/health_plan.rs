@@ -103,8 +103,9 @@ impl HealthPlan {
                     continue;
                 };
                 let write_error = node.wal_error.as_ref().map(describe_wal_error);
-                let leaderless = node.leader.is_none().then_some(ReplicaHealthError::Unhealthy);
-                let health_error = write_error.map(ReplicaHealthError::WriteError).or(leaderless);
+                let unhealthy =
+                    (node.leader.is_none() || node.catching_up).then_some(ReplicaHealthError::Unhealthy);
+                let health_error = write_error.map(ReplicaHealthError::WriteError).or(unhealthy);
                 check.health_errors.extend(health_error.map(|health_error| (key.clone(), health_error)));
             }
             let consumers =

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{
-    Asset, AssetKey, AssetSnapshot, Backlogs, ListDetail, ListedReplica, ReachedLimits, Replica,
+    Asset, AssetKey, AssetSnapshot, Backlog, Backlogs, ListDetail, ListedReplica, ReachedLimits, Replica,
     ReplicaCounts, ReportingServer, Retention, StreamSample, StreamSettings, TargetServer,
     UnlistedStreamHealth,
 };
@@ -136,6 +136,7 @@ struct State {
     first_seq: u64,
     first_ts: Option<Box<str>>,
     last_seq: u64,
+    last_ts: Option<Box<str>>,
     messages: u64,
     #[serde(default)]
     num_subjects: u64,
@@ -178,6 +179,7 @@ struct ConsumerConfig {
 struct Position {
     consumer_seq: u64,
     stream_seq: u64,
+    last_active: Option<Box<str>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -205,6 +207,8 @@ pub(crate) struct RaftGroup {
     size: usize,
     #[serde(default)]
     observer: bool,
+    #[serde(default)]
+    pub(super) catching_up: bool,
     pub(super) leader: Option<IgnoredAny>,
     pub(super) wal_error: Option<serde_json::Value>,
     pub(super) peers: Option<BTreeMap<Box<str>, IgnoredAny>>,
@@ -290,9 +294,8 @@ impl StreamConfig {
 }
 
 impl State {
-    fn oldest_age_ns(&self, now_ns: i64) -> i64 {
-        let first_ns = wall_ns(self.first_ts.as_deref());
-        if self.messages > 0 && first_ns > 0 { now_ns.saturating_sub(first_ns).max(0) } else { 0 }
+    fn first_ns(&self) -> i64 {
+        if self.messages > 0 { wall_ns(self.first_ts.as_deref()).max(0) } else { 0 }
     }
 }
 
@@ -314,7 +317,13 @@ fn add_backlogs(backlogs: &mut Backlogs, server: PeerId, consumers: &[Consumer])
     for consumer in consumers {
         let backlog = backlogs.entry(consumer.name.clone()).or_default();
         if consumer.cluster.leader.as_deref().map(PeerId::of_server) == Some(server) {
-            *backlog = consumer.num_pending.saturating_add(consumer.num_ack_pending);
+            *backlog = Some(Backlog {
+                pending: consumer.num_pending,
+                ack_pending: consumer.num_ack_pending,
+                delivered: consumer.delivered.stream_seq,
+                acked_ns: wall_ns(consumer.ack_floor.last_active.as_deref()),
+                leader: server,
+            });
         }
     }
 }
@@ -390,6 +399,7 @@ impl AssetSnapshot {
                 self.origins.insert((external.is_none().then(|| key.account.clone()), name.clone()));
             }
         }
+        let durable = |it: &Consumer| it.config.as_ref().is_none_or(ConsumerConfig::is_meant_to_last);
         if config.as_ref().is_some_and(|config| config.retention() != Retention::Limits)
             && !cluster.replicas.is_empty()
         {
@@ -397,8 +407,10 @@ impl AssetSnapshot {
             add_backlogs(&mut queue.backlogs, server, &consumer_detail);
             let filters = |it: &Consumer| Some((it.name.clone(), it.config.as_ref()?.filters()?));
             queue.consumer_filters.extend(consumer_detail.iter().filter_map(filters));
+            queue
+                .durable_consumers
+                .extend(consumer_detail.iter().filter(|it| durable(it)).map(|it| it.name.clone()));
         }
-        let durable = |it: &Consumer| it.config.as_ref().is_none_or(ConsumerConfig::is_meant_to_last);
         for Consumer { name, cluster: own, config, delivered, ack_floor, .. } in
             consumer_detail.into_iter().filter(durable)
         {
@@ -422,7 +434,10 @@ impl AssetSnapshot {
             let position = [delivered.consumer_seq, delivered.stream_seq, ack_floor.consumer_seq];
             asset.add(server, own, &State::default(), (work, position), now_ns);
         }
+        let is_for_mqtt = key.stream.starts_with("$MQTT_");
         let asset = self.assets.entry(key).or_default();
+        asset.settings.is_for_mqtt = is_for_mqtt;
+        asset.newest_ns = asset.newest_ns.max(wall_ns(state.last_ts.as_deref()));
         let work = state.last_seq.saturating_mul(2).saturating_sub(state.messages);
         asset.add(server, cluster, &state, (work, [0; 3]), now_ns);
         asset.created_ns = asset.created_ns.max(wall_ns(created.as_deref()));
@@ -449,7 +464,10 @@ impl AssetSnapshot {
                 let nodes = groups.iter().map(|(name, group)| (&**name, group.wal_error.as_ref()));
                 self.faults.add_nodes(target.peer, account.clone(), nodes);
                 let known = self.voters.entry(account).or_default();
-                for (name, RaftGroup { size, observer, .. }) in groups {
+                for (name, RaftGroup { size, observer, catching_up, .. }) in groups {
+                    if catching_up {
+                        self.catching_up.entry(target.peer).or_default().insert(name.clone());
+                    }
                     if observer {
                         self.observers.entry(target.peer).or_default().insert(name.clone());
                     }
@@ -466,11 +484,16 @@ impl AssetSnapshot {
     /// Adds the reply to `HEALTHZ` about one stream.
     pub(crate) fn add_health(&mut self, server: PeerId, stream: AssetKey, reply: HealthReply) {
         let Ok(HealthStatus { status_code, error }) = reply.into_data() else { return };
-        let error = error.map(|error| printable(&shortened(&error, 300)).into_owned());
+        // An error about a stream begins with `JetStream stream` (nats-server, `healthz` in `server/monitor.go`).
+        let is_about_account = |error: &str| {
+            ["JetStream can not lookup account", "JetStream account"].iter().any(|it| error.starts_with(it))
+        };
         let health = if status_code == 404 {
             UnlistedStreamHealth::Unassigned
+        } else if error.as_deref().is_some_and(is_about_account) {
+            UnlistedStreamHealth::UnknownAccount
         } else {
-            UnlistedStreamHealth::Assigned(error)
+            UnlistedStreamHealth::Assigned(error.map(|error| printable(&shortened(&error, 300)).into_owned()))
         };
         self.health.insert((stream, server), health);
     }
@@ -505,6 +528,7 @@ impl Asset {
         now_ns: i64,
     ) {
         self.migrating |= cluster.desired.is_some();
+        let first_ns = state.first_ns();
         self.replicas.reserve_exact(1);
         self.replicas.push(Replica {
             server,
@@ -526,7 +550,8 @@ impl Asset {
             sequence: state.last_seq,
             messages: state.messages,
             subjects: state.num_subjects,
-            oldest_age_ns: state.oldest_age_ns(now_ns),
+            oldest_age_ns: if first_ns > 0 { now_ns.saturating_sub(first_ns).max(0) } else { 0 },
+            first_ns,
             work,
             position,
         });

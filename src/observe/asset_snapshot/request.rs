@@ -46,9 +46,11 @@ pub(crate) struct TargetServer {
     /// The key of the server's meta group.
     pub(crate) group: Name,
     domain: Name,
-    pub(super) version: Name,
+    pub(crate) version: Name,
     /// The server's stream and consumer counts in the last epoch.
     pub(crate) totals: Option<(u64, u64)>,
+    /// How many accounts had JetStream enabled on the server in the last epoch.
+    pub(crate) accounts: Option<u64>,
 }
 
 impl TargetServer {
@@ -65,6 +67,7 @@ impl TargetServer {
                 domain: group.domain.clone(),
                 version: peer.load.as_ref().map(|load| load.version.clone()).unwrap_or_default(),
                 totals: Self::totals_of(peer),
+                accounts: Self::accounts_of(peer),
             })
         });
         targets.collect()
@@ -74,6 +77,10 @@ impl TargetServer {
     pub(crate) fn totals_of(peer: &PeerView) -> Option<(u64, u64)> {
         let usage = peer.load.as_ref()?.usage;
         usage.streams.get().zip(usage.consumers.get())
+    }
+
+    pub(crate) fn accounts_of(peer: &PeerView) -> Option<u64> {
+        peer.load.as_ref()?.usage.extra().accounts
     }
 
     pub(crate) fn raftz(&self) -> RaftzSupport {

@@ -19,7 +19,9 @@ pub(crate) use continuity::ProcessContinuity;
 pub(crate) use orphans::{OrphanSearch, Orphans};
 pub(crate) use total::{SurvivorSearch, TotalLoss};
 
+use super::CLOCK_MARGIN;
 use crate::base::name::Name;
+use crate::base::stamp::between;
 use crate::observe::asset_snapshot::{AccountNames, AssetKey};
 use crate::observe::replication::{JudgedAsset, ReplicaState, quorum};
 
@@ -37,6 +39,20 @@ pub(crate) struct StreamSequences(BTreeMap<Arc<str>, BTreeMap<Arc<str>, Observed
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct ObservedSequence(u64, i64, bool);
 
+/// What has happened to a stream's servers since the last refresh. It decides how far the stream's creation time can
+/// tell a loss from a stream that was deleted and created again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Hosting {
+    /// The stream was healthy, and the same servers have kept running.
+    Unbroken,
+    /// One of its servers has restarted.
+    Restarted,
+    /// Its only server has just restarted with a version that empties a stream whose creation time has changed.
+    RestartedUnsafely,
+    /// The stream is new, has moved, or was missing or unhealthy.
+    Other,
+}
+
 /// The streams that one inventory refresh found to have lost messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct MessageLoss {
@@ -47,7 +63,7 @@ pub(crate) struct MessageLoss {
     pub(crate) runs: BTreeSet<Name>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LostStream {
     /// The display name, as `ACCOUNT/STREAM`.
     pub(crate) label: String,
@@ -64,12 +80,21 @@ pub(crate) struct LostStream {
     /// still have their meta log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_orphan: bool,
+    /// Whether the stream has file storage, and is proven to have lost messages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) in_files: bool,
+    /// Whether the stream disappeared together with its account.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lost_its_account: bool,
+    /// Whether no server has taken the stream over since its own was removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lost_its_server: bool,
 }
 
 impl LostStream {
     pub(super) fn new(key: &AssetKey, accounts: &AccountNames, sequences: Option<(u64, u64)>) -> Self {
         let account = Some(key.account.clone());
-        Self { label: key.label(accounts), account, sequences, in_full_restart: false, was_orphan: false }
+        Self { label: key.label(accounts), account, sequences, ..Self::default() }
     }
 }
 
@@ -82,7 +107,13 @@ impl MessageLoss {
         } else if stream.was_orphan && !self.has_orphans() {
             // Only a named stream shows that the loss is critical.
             self.named[0] = stream;
+        } else if stream.in_files && !self.has_file_streams() {
+            self.named[1] = stream;
         }
+    }
+
+    pub(crate) fn has_file_streams(&self) -> bool {
+        self.named.iter().any(|stream| stream.in_files)
     }
 
     pub(crate) fn has_orphans(&self) -> bool {
@@ -94,9 +125,49 @@ impl MessageLoss {
     }
 }
 
+impl ObservedSequence {
+    fn seen_ns(self) -> i64 {
+        self.1.saturating_mul(1_000_000)
+    }
+
+    /// Returns the sequence to which the stream has fallen since this observation, if it has.
+    fn fallen_to(self, stream: &JudgedAsset<'_>) -> Option<u64> {
+        // A busy stream can pass its old sequence before the next refresh. Its oldest message then has a sequence
+        // that was already taken at this observation, but was stored later.
+        let reuses_sequences = stream.replicas.len() == 1
+            && (1..=self.0).contains(&stream.first_sequence)
+            && stream.oldest_ns.is_some_and(|oldest_ns| between(self.seen_ns(), oldest_ns) > CLOCK_MARGIN);
+        if stream.sequence < self.0 {
+            Some(stream.sequence)
+        } else {
+            reuses_sequences.then(|| stream.first_sequence - 1)
+        }
+    }
+
+    /// Whether a stream whose sequence has fallen was deleted and created again since this observation.
+    fn was_replaced_by(self, stream: &JudgedAsset<'_>, hosting: Hosting) -> bool {
+        let Self(earlier, seen_ms, was_lower) = self;
+        match hosting {
+            Hosting::RestartedUnsafely => false,
+            // Running servers hardly ever lose messages, so take only a lower sequence for a loss, and allow for the
+            // meta leader's clock, which sets the creation time.
+            Hosting::Unbroken if !was_lower => {
+                stream.sequence >= earlier || between(stream.created_ns, self.seen_ns()) < CLOCK_MARGIN
+            }
+            Hosting::Unbroken | Hosting::Restarted | Hosting::Other => {
+                stream.created_ns / 1_000_000 > seen_ms
+            }
+        }
+    }
+}
+
 impl StreamSequences {
     fn get(&self, key: &AssetKey) -> Option<ObservedSequence> {
         self.0.get(&key.account)?.get(&key.stream).copied()
+    }
+
+    pub(super) fn last(&self, key: &AssetKey) -> Option<u64> {
+        self.get(key).map(|observed| observed.0)
     }
 
     fn set(&mut self, key: &AssetKey, observed: ObservedSequence) {
@@ -128,25 +199,34 @@ impl StreamSequences {
         }
     }
 
-    /// Records a stream's last sequence. Returns the previous, higher sequence if a message loss is
-    /// confirmed.
-    pub(super) fn follow(&mut self, stream: &JudgedAsset<'_>, before: &Self) -> Option<u64> {
+    /// Records a stream's last sequence. Returns the sequences before and after a confirmed message loss. `hosting` is
+    /// called only if there may be one, because it is slow.
+    pub(super) fn follow(
+        &mut self,
+        stream: &JudgedAsset<'_>,
+        before: &Self,
+        hosting: impl FnOnce() -> Hosting,
+    ) -> Option<(u64, u64)> {
         let now = ObservedSequence(held_by_a_quorum(stream), stream.listed_ns / 1_000_000, false);
-        // A lower sequence is no loss in a recreated stream, which starts from zero. Also skip mirrors, which
-        // fetch lost messages from their origin again.
-        let known = before.get(stream.key).filter(|_| !before.was_recreated(stream) && !stream.is_mirror);
-        let ObservedSequence(earlier, seen_ms, was_lower) = known.unwrap_or_default();
-        if earlier <= stream.sequence {
-            self.set(stream.key, ObservedSequence(now.0.max(earlier), now.1, false));
+        // Skip mirrors, which fetch lost messages from their origin again.
+        let known = before.get(stream.key).filter(|_| !stream.is_mirror).unwrap_or_default();
+        let ObservedSequence(earlier, seen_ms, was_lower) = known;
+        let Some(lower) = known.fallen_to(stream).filter(|_| !known.was_replaced_by(stream, hosting()))
+        else {
+            let is_same = earlier <= stream.sequence && !before.was_recreated(stream);
+            self.set(
+                stream.key,
+                ObservedSequence(now.0.max(if is_same { earlier } else { 0 }), now.1, false),
+            );
             return None;
-        }
+        };
         // Confirm a loss only if all replicas are working, because an offline replica may still have the
         // messages. For a replicated stream, two refreshes must also show the lower sequence, because
         // replaying the Raft log can restore messages.
         let is_settled = is_settled(stream);
         let is_lost = is_settled && (was_lower || stream.replicas.len() == 1);
         self.set(stream.key, if is_lost { now } else { ObservedSequence(earlier, seen_ms, is_settled) });
-        is_lost.then_some(earlier)
+        is_lost.then_some((earlier, lower))
     }
 
     /// Whether the stream was created after an earlier stream with the same name was last seen with messages.

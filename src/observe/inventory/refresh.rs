@@ -5,6 +5,7 @@
 //! reply.
 
 mod data_loss;
+mod unlisted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,13 +15,13 @@ use data_loss::GoneStream;
 
 use super::losses::{OrphanSearch, Orphans, SurvivorSearch};
 use super::{
-    BROKEN_AFTER, CatchUpBacklog, ConsumersAhead, Inventory, LOSS_SHOWN, LostStream, MessageLoss, Placement,
-    ReplicaHost, StreamSequences,
+    BROKEN_AFTER, CatchUpBacklog, ConsumersAhead, Inventory, LOSS_SHOWN, MessageLoss, Placement, ReplicaHost,
+    StreamSequences,
 };
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, between};
 use crate::observe::asset_snapshot::{
-    AccountNames, AssetKey, AssetSnapshot, RaftzSupport, ReportingServer, TargetServer, UnlistedStreamHealth,
+    AccountNames, AssetKey, AssetSnapshot, RaftzSupport, ReportingServer, TargetServer,
 };
 use crate::observe::replication::{self, AssetCondition, Availability, Change, JudgedAsset, ReplicaState};
 use crate::observe::view::{GroupView, StoreUsage};
@@ -50,8 +51,12 @@ pub(crate) struct RefreshResult {
 
 impl InventoryRefresh {
     pub(crate) fn new(group: &GroupView, before: Option<&Inventory>) -> Self {
-        let (empty, targets): (Vec<_>, Vec<_>) =
-            TargetServer::all_of(group).into_iter().partition(|target| target.totals == Some((0, 0)));
+        // Only the list of a server that has had streams shows whether their accounts still have JetStream.
+        let placements = || before.iter().flat_map(|it| it.placements.iter());
+        let is_empty = |target: &TargetServer| {
+            target.totals == Some((0, 0)) && placements().all(|it| !it.members.contains(&target.peer))
+        };
+        let (empty, targets): (Vec<_>, Vec<_>) = TargetServer::all_of(group).into_iter().partition(is_empty);
         let reporter = |target: TargetServer| {
             let has_meta_leader = group.named_leaders.get(&target.name).is_some_and(Option::is_some);
             let (run, raftz) = (target.run.clone(), target.raftz());
@@ -97,19 +102,6 @@ impl InventoryRefresh {
         Duration::from_millis(if self.targets.iter().any(has_returned) { 20 } else { 500 })
     }
 
-    /// Returns the streams that a returning server no longer lists, each with that server and whether the
-    /// stream is replicated. Only `HEALTHZ` can show whether they were deleted or failed to load.
-    pub(crate) fn vanished(&self, snapshot: &AssetSnapshot) -> Vec<(TargetServer, AssetKey, bool)> {
-        let targets = || self.targets.iter().chain(self.empty.iter().map(|(target, _)| target));
-        let streams = self.unlisted(snapshot).filter(|(key, _)| key.consumer.is_none());
-        let asked = streams.filter_map(|(key, Placement { members, condition, .. })| {
-            let answers =
-                |it: &&TargetServer| members.contains(&it.peer) && snapshot.servers.contains_key(&it.peer);
-            Some((targets().find(answers)?.clone(), key, members.len() > 1 || condition.unassigned > 0))
-        });
-        asked.collect()
-    }
-
     /// Builds the new inventory. `later` is the second snapshot, or `snapshot` again if no recheck was
     /// needed.
     pub(crate) fn finish(self, snapshot: &AssetSnapshot, later: &AssetSnapshot) -> RefreshResult {
@@ -131,7 +123,7 @@ impl InventoryRefresh {
             let would_list = |peer| snapshot.servers.get(peer).is_some_and(|server| server.has_meta_leader);
             let is_hidden =
                 snapshot.assets.contains_key(&key.stream()) && !placement.members.iter().any(would_list);
-            if is_hidden || kept.contains(&key.stream()) {
+            if (is_hidden && !self.is_stranded(placement)) || kept.contains(&key.stream()) {
                 builder.add_unlisted(key, placement);
             }
         }
@@ -169,26 +161,8 @@ impl InventoryRefresh {
         })
     }
 
-    /// Whether the snapshot has these assets unless they were deleted, because a server that held them has kept
-    /// running.
-    fn would_list(&self, Placement { members, condition, .. }: &Placement, snapshot: &AssetSnapshot) -> bool {
-        members.iter().any(|peer| {
-            snapshot.servers.get(peer).is_some_and(|server| self.has_stayed(*peer, &server.run))
-                && condition.flaws.get(peer) != Some(&ReplicaState::Missing)
-        })
-    }
-
-    /// Returns the previously known assets that are missing from the snapshot. An asset that disappeared from
-    /// a continuously running server was deleted, and is left out.
-    fn unlisted<'a>(
-        &'a self,
-        snapshot: &'a AssetSnapshot,
-    ) -> impl Iterator<Item = (AssetKey, &'a Placement)> {
-        let undecided = self.before.placements.iter().filter(|placement| {
-            placement.members.iter().any(|peer| self.is_member(peer)) && !self.would_list(placement, snapshot)
-        });
-        let keys = undecided.flat_map(|placement| placement.keys().map(move |key| (key, placement)));
-        keys.filter(|(key, _)| !snapshot.assets.contains_key(key))
+    fn target(&self, peer: PeerId) -> Option<&TargetServer> {
+        self.targets.iter().chain(self.empty.iter().map(|(target, _)| target)).find(|it| it.peer == peer)
     }
 }
 
@@ -199,8 +173,8 @@ struct InventoryBuilder<'a> {
     /// For each unhealthy asset, the time at which it became unhealthy, and whether it is broken. The time is
     /// reset when one of its servers returns, unless the asset has a persistent gap.
     unhealthy: BTreeMap<AssetKey, (i64, bool)>,
-    /// The earlier condition of each asset that had a replica which could not write, or a persistent gap.
-    failed: BTreeMap<AssetKey, &'a AssetCondition>,
+    /// The earlier placement of each asset that had a fault which a single snapshot may not show again.
+    failed: BTreeMap<AssetKey, &'a Placement>,
     placements: BTreeMap<(BTreeSet<PeerId>, AssetCondition, Option<i64>), Placement>,
     accounts: AccountNames,
     backlogs: BTreeMap<PeerId, CatchUpBacklog>,
@@ -219,6 +193,10 @@ struct InventoryBuilder<'a> {
     orphans: OrphanSearch,
     loss: MessageLoss,
     in_doubt: BTreeSet<PeerId>,
+    /// Whether a server has denied a stream that had messages. It may only have yet to replay the meta log.
+    has_unassigned: bool,
+    /// The servers that hold an R1 file stream.
+    sole_hosts: BTreeSet<PeerId>,
     youngest_empty: Option<Duration>,
     voters_unchecked: bool,
 }
@@ -234,14 +212,16 @@ impl<'a> InventoryBuilder<'a> {
         let unhealthy = lasting
             .flat_map(|(it, since_ns)| it.keys().map(move |key| (key, (since_ns, it.condition.is_broken()))));
         let has_failed = |it: &&Placement| {
-            has_lasting_gap(it) || it.condition.flaws.values().any(|state| state.cannot_write())
+            let needs_restart =
+                |state: &ReplicaState| state.cannot_write() || *state == ReplicaState::AccountDisabled;
+            has_lasting_gap(it) || it.condition.flaws.values().any(needs_restart)
         };
         let failed = refresh.before.placements.iter().filter(has_failed);
         let Inventory { orphans, continuity, taken_ns, .. } = &refresh.before;
         // Nothing else would clear R1 streams that were mistaken for orphans.
         let orphans = orphans.as_deref().filter(|it| between(it.seen_ns, now_ns) < LOSS_SHOWN);
         Self {
-            failed: failed.flat_map(|it| it.keys().map(move |key| (key, &it.condition))).collect(),
+            failed: failed.flat_map(|it| it.keys().map(move |key| (key, it))).collect(),
             refresh,
             snapshot,
             now_ns,
@@ -260,6 +240,8 @@ impl<'a> InventoryBuilder<'a> {
             orphans: OrphanSearch::new(orphans.cloned(), continuity.seen_ns.max(*taken_ns)),
             loss: MessageLoss { found_ns: now_ns, ..MessageLoss::default() },
             in_doubt: BTreeSet::new(),
+            has_unassigned: false,
+            sole_hosts: BTreeSet::new(),
             youngest_empty: None,
             voters_unchecked: false,
         }
@@ -281,7 +263,12 @@ impl<'a> InventoryBuilder<'a> {
     /// persists until the server restarts or a health check clears it.
     fn condition(&self, asset: &JudgedAsset<'_>) -> AssetCondition {
         let mut condition = AssetCondition::of(asset);
-        let Some(earlier) = self.failed.get(asset.key) else { return condition };
+        let Some(placement @ Placement { condition: earlier, .. }) = self.failed.get(asset.key) else {
+            return condition;
+        };
+        condition
+            .flaws
+            .extend(self.still_disabled(asset, placement).map(|peer| (peer, ReplicaState::AccountDisabled)));
         // Keep reporting a known gap for as long as the replica has fewer messages. The gap cannot always be
         // proven again, because a consumer's leader may move to the incomplete replica. After a server
         // restart, require new proof, because the replica may have been rebuilt.
@@ -331,6 +318,9 @@ impl<'a> InventoryBuilder<'a> {
         if asset.key.consumer.is_some() {
             return;
         }
+        if asset.replicas.len() == 1 && !asset.in_memory {
+            self.sole_hosts.extend(asset.replicas.keys());
+        }
         CatchUpBacklog::add(&mut self.backlogs, asset, self.now_ns);
         let has_listed =
             |peer: &&PeerId| [self.snapshot, later].iter().all(|it| it.servers.contains_key(peer));
@@ -346,52 +336,38 @@ impl<'a> InventoryBuilder<'a> {
         self.youngest_empty = self.youngest_empty.into_iter().chain(age).min();
     }
 
-    /// Keeps a stream that no server lists in the inventory, unless it was deleted or is now reported as
-    /// lost. Returns whether it was kept.
-    fn add_unlisted_stream(&mut self, key: &AssetKey, placement: &Placement) -> bool {
-        if let Some(name) = self.refresh.before.accounts.get(&key.account) {
-            self.accounts.entry(key.account.clone()).or_insert_with(|| name.clone());
+    /// Returns the record of a server that has listed its assets.
+    fn host(&mut self, peer: PeerId, server: &ReportingServer, later: &AssetSnapshot) -> ReplicaHost {
+        let (refresh, run) = (self.refresh, later.servers.get(&peer).map(|it| it.run.clone()));
+        let known = refresh.before.hosts.get(&peer).filter(|_| refresh.is_member(&peer));
+        let earlier = known.filter(|host| host.run == run);
+        let backlog =
+            self.backlogs.remove(&peer).map(|it| it.after(earlier.and_then(|it| it.backlog.as_deref())));
+        let conditions = || self.placements.keys().map(|(members, condition, _)| (members, condition));
+        let unsafe_version =
+            refresh.unsafe_version(peer).filter(|_| self.sole_hosts.contains(&peer)).cloned();
+        let returned_ns = known.and_then(|_| earlier.map_or(Some(self.now_ns), |it| it.returned_ns));
+        ReplicaHost {
+            listed_ns: self.now_ns,
+            totals: server.totals,
+            outdated: false,
+            backlog: backlog.map(Arc::new),
+            may_be_behind: self.uncompared.contains(&peer) && refresh.was_catching_up(peer, &server.run),
+            had_broken: conditions().any(|(members, it)| {
+                // Replicas at their storage limit aren't broken, but too many of them cost the quorum.
+                let is_down = it.availability(members, members) == Some(Availability::Unavailable);
+                (it.is_broken() || is_down) && members.contains(&peer)
+            }),
+            could_not_write: conditions()
+                .any(|(_, it)| it.flaws.get(&peer).is_some_and(|it| it.cannot_write())),
+            accounts: refresh.target(peer).and_then(|it| it.accounts),
+            // The server empties the stream when it catches up with the meta log, which can be after this refresh.
+            returned_ns: returned_ns.filter(|ns| {
+                refresh.unsafe_version(peer).is_some() && between(*ns, self.now_ns) < BROKEN_AFTER
+            }),
+            unsafe_version,
+            run,
         }
-        let Placement { members, .. } = placement;
-        let all_know = members
-            .iter()
-            .all(|peer| self.snapshot.servers.get(peer).is_some_and(|server| server.has_meta_leader));
-        match members.iter().find_map(|peer| self.snapshot.health.get(&(key.clone(), *peer))) {
-            Some(UnlistedStreamHealth::Unassigned) => {
-                if self.is_after_full_restart && self.refresh.before.continuity.has_watched(members) {
-                    self.gone.push(GoneStream {
-                        key: key.clone(),
-                        members: members.clone(),
-                        may_have_survived: false,
-                    });
-                }
-                return false;
-            }
-            // Without a `HEALTHZ` reply, a deletion can never be confirmed, so report the stream as lost once
-            // and then forget it.
-            None if all_know && between(self.since_ns(key, true), self.now_ns) >= BROKEN_AFTER => {
-                self.record_loss(LostStream::new(key, &self.accounts, None), members.iter());
-                self.orphans.forget(key);
-                self.survivors.add_lost();
-                return false;
-            }
-            Some(UnlistedStreamHealth::Assigned(_)) | None => {}
-        }
-        self.sequences.keep(key, &self.refresh.before.sequences);
-        self.ahead.keep(key, &self.refresh.before.consumers_ahead);
-        self.awaits_streams |= members.iter().any(|peer| self.snapshot.servers.contains_key(peer));
-        self.add_unlisted(key.clone(), placement);
-        true
-    }
-
-    fn add_unlisted(&mut self, key: AssetKey, Placement { members, condition, .. }: &Placement) {
-        let answering = members.iter().filter(|peer| self.snapshot.servers.contains_key(peer));
-        let flaws = answering.map(|peer| (*peer, ReplicaState::Missing)).collect();
-        self.place(
-            key,
-            members.clone(),
-            AssetCondition { flaws, errors: BTreeMap::new(), leaderless: false, ..condition.clone() },
-        );
     }
 
     fn finish(mut self, later: &AssetSnapshot, orphans: Option<Arc<Orphans>>) -> Inventory {
@@ -399,37 +375,8 @@ impl<'a> InventoryBuilder<'a> {
         let (before, taken_ns) = (&self.refresh.before, self.now_ns);
         let mut hosts = before.hosts.clone();
         hosts.retain(|peer, _| self.refresh.is_member(peer));
-        for (peer, reporter) in &self.snapshot.servers {
-            let run = later.servers.get(peer).map(|reporter| reporter.run.clone());
-            let earlier = hosts.remove(peer).filter(|host| host.run == run).and_then(|old| old.backlog);
-            let backlog =
-                self.backlogs.remove(peer).map(|backlog| Arc::new(backlog.after(earlier.as_deref())));
-            let may_be_behind =
-                self.uncompared.contains(peer) && self.refresh.was_catching_up(*peer, &reporter.run);
-            let totals = reporter.totals;
-            let had_broken = self.placements.keys().any(|(members, it, _)| {
-                // Replicas at their storage limit aren't broken, but too many of them cost the quorum.
-                let is_down = it.availability(members, members) == Some(Availability::Unavailable);
-                (it.is_broken() || is_down) && members.contains(peer)
-            });
-            let could_not_write = self
-                .placements
-                .keys()
-                .any(|(_, it, _)| it.flaws.get(peer).is_some_and(|state| state.cannot_write()));
-            hosts.insert(
-                *peer,
-                ReplicaHost {
-                    listed_ns: taken_ns,
-                    run,
-                    totals,
-                    outdated: false,
-                    backlog,
-                    may_be_behind,
-                    had_broken,
-                    could_not_write,
-                },
-            );
-        }
+        let servers = &self.snapshot.servers;
+        hosts.extend(servers.iter().map(|(peer, server)| (*peer, self.host(*peer, server, later))));
         let placements = self.placements.into_iter();
         let recent = before.losses.iter().filter(|loss| between(loss.found_ns, taken_ns) < LOSS_SHOWN);
         let recent = recent.map(|loss| self.orphans.revise(loss.clone()));
@@ -446,16 +393,12 @@ impl<'a> InventoryBuilder<'a> {
                 .collect(),
             accounts: Arc::new(self.accounts),
             voters_unchecked: self.voters_unchecked,
-            health_unchecked: self
-                .snapshot
-                .faults
-                .unchecked()
-                .map(|(peer, why)| (peer, why.to_owned()))
-                .collect(),
+            health_unchecked: self.snapshot.faults.unchecked().collect(),
             peer_names: self.snapshot.peer_names.clone(),
             suspects_loss: self.sequences.has_unconfirmed_loss()
                 || self.ahead.has_unconfirmed_loss()
-                || self.loss.has_orphans(),
+                || self.loss.has_orphans()
+                || self.has_unassigned,
             consumers_ahead: Arc::new(self.ahead),
             continuity,
             orphans,

@@ -2,7 +2,8 @@
 //! messages. The servers call it current, yet consumers miss those messages if it becomes leader.
 //!
 //! A replica has a gap if it persistently has fewer messages than another replica, and fewer than the stream
-//! is known to [`need`]. Any other persistent difference is only reported as a note.
+//! is known to [`need`], or if it holds [`foreign`] messages. Any other persistent difference raises no alert, and
+//! blocks no stop if the extra messages are [`leftovers`].
 //!
 //! Servers report only counts, and a busy stream's counts change between two replies. So if the two snapshots
 //! are inconclusive, the replicas are compared in further samples, most of which must agree.
@@ -10,11 +11,13 @@
 //! A *sample* is one more round of message counts from the replicas' servers. A *queue* is a stream with
 //! interest or work queue retention. A replica's *front* is its first stored sequence.
 
+mod foreign;
+mod leftovers;
 mod need;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::base::name::PeerId;
@@ -58,6 +61,8 @@ pub(crate) fn sample_wanted(earlier: &AssetSnapshot, later: &AssetSnapshot) -> O
 pub(crate) struct Comparison {
     /// For each pair of replicas (A, B), the number of messages by which A persistently falls short of B.
     shortfalls: BTreeMap<(PeerId, PeerId), Shortfall>,
+    /// The replicas that hold other messages under the same sequences.
+    foreign: BTreeSet<PeerId>,
     /// Whether the next sample must include consumers, or only streams; `None` if no more samples are needed.
     next_sample: Option<ListDetail>,
     pub(crate) difference: Option<Difference>,
@@ -67,6 +72,8 @@ pub(crate) struct Comparison {
 struct Shortfall {
     messages: u64,
     is_gap: bool,
+    /// Whether the evidence shows that nobody needs the other replica's extra messages.
+    is_unneeded: bool,
 }
 
 /// A difference in message counts that is not proof of a gap.
@@ -92,7 +99,7 @@ impl Comparison {
         let (mut shortfalls, mut unsettled) = (BTreeMap::new(), Vec::new());
         for pair in pairs.filter(|pair| !pair.is_clearly_complete()) {
             let (votes, is_settled) = pair.votes();
-            shortfalls.extend(votes.shortfall().map(|shortfall| ((pair.peer, pair.other), shortfall)));
+            shortfalls.extend(pair.shortfall(&votes).map(|shortfall| ((pair.peer, pair.other), shortfall)));
             let wants_consumers = before.settings.retention != Retention::Limits && !votes.fewer.is_empty();
             let detail = if wants_consumers { ListDetail::Consumers } else { ListDetail::Streams };
             unsettled.extend((!is_settled).then_some((pair.peer, pair.other, detail)));
@@ -101,7 +108,8 @@ impl Comparison {
         unsettled.retain(|(peer, other, _)| !shortfalls.contains_key(&(*other, *peer)));
         let next_sample = unsettled.into_iter().map(|(.., detail)| detail).max();
         let is_unclear = next_sample.is_some() && !asset.samples.is_empty();
-        Self { shortfalls, next_sample, difference: is_unclear.then_some(Difference::Unclear) }
+        let foreign = foreign::replicas(before, asset);
+        Self { shortfalls, foreign, next_sample, difference: is_unclear.then_some(Difference::Unclear) }
             .with_largest_difference(before.settings.retention)
     }
 
@@ -110,8 +118,9 @@ impl Comparison {
     pub(super) fn excusing(mut self, retention: Retention, is_outdated: impl Fn(PeerId) -> bool) -> Self {
         let proofs = self.shortfalls.iter().filter(|((_, other), it)| it.is_gap && !is_outdated(*other));
         let with_gaps: Vec<PeerId> = proofs.map(|((own, _), _)| *own).collect();
-        for ((own, _), shortfall) in &mut self.shortfalls {
+        for ((own, other), shortfall) in &mut self.shortfalls {
             shortfall.is_gap &= with_gaps.contains(own);
+            shortfall.is_unneeded |= is_outdated(*other);
         }
         self.with_largest_difference(retention)
     }
@@ -125,10 +134,21 @@ impl Comparison {
         Self { difference: difference.or(self.difference), ..self }
     }
 
-    /// Returns how many messages the replica on this server is missing, if it has a gap.
+    /// Returns how many messages the replica on this server is missing, if it has a gap. The number is 0 if the
+    /// counts don't show it.
     pub(super) fn gap(&self, peer: PeerId) -> Option<u64> {
         let gaps = self.shortfalls.iter().filter(|((own, _), it)| *own == peer && it.is_gap);
-        gaps.map(|(_, it)| it.messages).max()
+        gaps.map(|(_, it)| it.messages).max().or(self.is_foreign(peer).then_some(0))
+    }
+
+    /// Whether the replica on this server holds other messages under the same sequences.
+    pub(crate) fn is_foreign(&self, peer: PeerId) -> bool {
+        self.foreign.contains(&peer)
+    }
+
+    /// Whether the replica on `other` persistently has more messages than that on `peer`, and somebody may need them.
+    pub(crate) fn may_lack_needed(&self, peer: PeerId, other: PeerId) -> bool {
+        self.shortfalls.get(&(peer, other)).is_some_and(|it| !it.is_unneeded)
     }
 
     /// Returns how many fewer messages the replica on `peer` persistently has than the replica on `other`.
@@ -161,6 +181,8 @@ struct Votes {
     /// count in neither.
     below_need: usize,
     enough: usize,
+    /// Of the samples in `fewer`, the number in which the counts show that the extra messages are leftovers.
+    leftovers: usize,
     is_gap: bool,
 }
 
@@ -177,12 +199,6 @@ impl Votes {
 
     fn show_fewer(&self) -> bool {
         2 * self.fewer.len() > self.samples
-    }
-
-    fn shortfall(&self) -> Option<Shortfall> {
-        let mut sizes = self.fewer.clone();
-        sizes.sort_unstable();
-        self.show_fewer().then(|| Shortfall { messages: sizes[sizes.len() / 2], is_gap: self.is_gap })
     }
 }
 
@@ -281,6 +297,16 @@ impl<'a> Pair<'a> {
         self.is_listed_twice && then == now && now.0 < now.1 && !removes_separately
     }
 
+    fn shortfall(&self, votes: &Votes) -> Option<Shortfall> {
+        let mut sizes = votes.fewer.clone();
+        sizes.sort_unstable();
+        votes.show_fewer().then(|| Shortfall {
+            messages: sizes[sizes.len() / 2],
+            is_gap: votes.is_gap,
+            is_unneeded: 2 * votes.leftovers > sizes.len() || self.have_consumers_passed(),
+        })
+    }
+
     /// Tallies the samples for and against a gap. Also returns whether the tally is conclusive.
     fn votes(&self) -> (Votes, bool) {
         let mut votes = Votes::default();
@@ -315,6 +341,7 @@ impl<'a> Pair<'a> {
             votes.fewer.push(fewer - passing);
             let is_beyond_expiry =
                 fewer > expired(if self.limits_explain_front(other) { in_front } else { 0 });
+            votes.leftovers += usize::from(self.shows_leftovers(samples, is_beyond_expiry));
             match need::is_below_need(self.before, self.peer, self.other, samples) {
                 Some(true) if is_beyond_expiry => votes.below_need += 1,
                 Some(_) => votes.enough += 1,
@@ -360,17 +387,20 @@ impl<'a> Pair<'a> {
     /// one.
     fn limits_explain_front(&self, other: ReplicaCounts) -> bool {
         let settings = self.before.settings;
-        // If this replica's oldest message is close to `max_age`, the earlier messages that it is missing may
-        // simply have expired. The age of the other replica's oldest message would not show that, because
-        // many recent messages can follow it.
-        let is_expiring =
-            settings.max_age_ns > 0 && self.oldest_age_ns >= settings.max_age_ns - EXPIRY_MARGIN_NS;
         // A recently raised limit can also explain a later first sequence. Don't accept that in an interest
         // or work queue stream: consumed messages are removed there, so every gap reaches the start of the
         // stream, and would be hidden just when a consumer needs the missing messages.
         let may_have_raised_limit =
             settings.retention == Retention::Limits && settings.has_limit && other.front() > 1;
-        self.ttls_explain_front() || is_expiring || may_have_raised_limit
+        self.ttls_explain_front() || self.is_near_max_age() || may_have_raised_limit
+    }
+
+    /// Whether the replica's oldest message is close to `max_age`, so that the earlier messages that it is missing may
+    /// simply have expired. The age of the other replica's oldest message would not show that, because many recent
+    /// messages can follow it.
+    fn is_near_max_age(&self) -> bool {
+        let max_age_ns = self.before.settings.max_age_ns;
+        max_age_ns > 0 && self.oldest_age_ns >= max_age_ns - EXPIRY_MARGIN_NS
     }
 
     /// Returns how many messages with a per-message TTL one server may have removed before the other.

@@ -232,6 +232,7 @@ mod tests {
             cluster: Name::new("c1"),
             domain: Name::default(),
             version: Name::new(version),
+            is_jetstream_configured: true,
         }
     }
 

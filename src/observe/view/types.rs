@@ -117,6 +117,8 @@ pub struct ServerView {
     pub version: Name,
     /// How the server takes part in JetStream.
     pub part: Part,
+    /// Whether the server's configuration enables JetStream, even if it isn't running.
+    pub is_jetstream_configured: bool,
 }
 
 /// How a server takes part in JetStream, by its own report.

@@ -25,6 +25,8 @@ pub(crate) struct ExtraUsage {
     pub(crate) reserved_memory: Option<u64>,
     /// How many bytes of memory JetStream may use.
     pub(crate) max_memory: Option<u64>,
+    /// How many accounts have JetStream enabled on the peer.
+    pub(crate) accounts: Option<u64>,
     /// A test-only number, which shows that adding a number needs only a field here and a row in [`FIELDS`].
     #[cfg(test)]
     pub(crate) example: Option<u64>,
@@ -35,6 +37,7 @@ pub(super) const FIELDS: &[Field] = &[
     Field::amount(Section::Data, "memory", |extra| &mut extra.memory),
     Field::amount(Section::Data, "reserved_memory", |extra| &mut extra.reserved_memory),
     Field::limit(Section::Config, "max_memory", |extra| &mut extra.max_memory),
+    Field::amount(Section::Data, "accounts", |extra| &mut extra.accounts),
     #[cfg(test)]
     Field::amount(Section::MetaCluster, "example", |extra| &mut extra.example),
 ];

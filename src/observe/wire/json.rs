@@ -48,6 +48,8 @@ pub(super) struct Server<'a> {
     pub(super) ver: Cow<'a, str>,
     #[serde(default)]
     pub(super) seq: u64,
+    #[serde(default)]
+    pub(super) jetstream: bool,
 }
 
 impl Server<'_> {
@@ -63,6 +65,7 @@ impl Server<'_> {
             cluster: Name::new(&self.cluster),
             domain: Name::new(&self.domain),
             version: Name::new(&self.ver),
+            is_jetstream_configured: self.jetstream,
         })
     }
 }

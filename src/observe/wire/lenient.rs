@@ -115,6 +115,7 @@ fn server_of(fields: &Fields<'_>, flaws: &mut Flaws) -> Server<'static> {
         domain: fields.text("domain", flaws).into(),
         ver: fields.text("ver", flaws).into(),
         seq: fields.count("seq", flaws).unwrap_or_default(),
+        jetstream: fields.flag("jetstream", true, flaws).unwrap_or_default(),
     }
 }
 

@@ -87,6 +87,12 @@ pub(crate) fn deletes_redeclared_streams(text: &str) -> bool {
     matches!(numbers(text), Some((2, 12, 14) | (2, 14, 4)))
 }
 
+/// Whether a meta leader of this version scales a stream in steps that older servers don't carry out. Scaling up an R1
+/// stream on an older server then never finishes (measured with 2.15.4).
+pub(crate) fn scales_in_steps(text: &str) -> bool {
+    numbers(text) >= Some((2, 15, 0))
+}
+
 /// Whether only `RAFTZ` shows that a server of this version cannot write its meta log.
 pub(crate) fn hides_write_error_from_healthz(text: &str) -> bool {
     version(text).is_some() && has_raftz(text) && !healthz_names_write_errors(text)

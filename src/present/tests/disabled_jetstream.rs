@@ -1,7 +1,7 @@
 //! A restart can delete every stream once most servers have disabled JetStream, so the advice must say so first.
 
 use super::watcher_explanations::{Observer, System};
-use crate::decide::advice::{Advice, note_for_former_peer};
+use crate::decide::advice::Advice;
 use crate::present::report::CheckReport;
 
 const TOPIC: &str = "metawatch explain meta-log";
@@ -76,21 +76,4 @@ fn doctor_names_servers_that_delete_redeclared_streams() {
             note.map(|it| it.text.contains(" on s2. ") && format!("{it:?}").contains("2.14.5 or later"));
         assert_eq!(names_s2, affected.contains(&version).then_some(true), "{version}");
     }
-}
-
-/// Its restart deletes its streams, but it can't be told from a server that never had JetStream.
-#[test]
-fn only_a_disabled_server_that_is_no_peer_gets_the_note_about_its_store() {
-    let noted = |fault: &str| {
-        let lines = [(20, "x is removed; x disabled"), (20, fault)];
-        let command = System::with_header("group s1 s2 s3 x leader s1 version 2.12", &lines).command(false);
-        let view = &command.assessment().step.view;
-        ["s2", "s3", "x"]
-            .into_iter()
-            .filter(|name| note_for_former_peer(view, name).is_some())
-            .collect::<Vec<_>>()
-    };
-    assert_eq!(noted("s3 disabled; s1 says s3 lost 20s"), ["x"]);
-    // Without a leader's peer list, any of them may be a peer.
-    assert_eq!(noted("s2 disabled; s3 disabled; nobody leads"), [""; 0]);
 }

@@ -156,7 +156,7 @@ Without one, the counts are marked \"at least\".
 For authentication, TLS and other flags: metawatch impact --help";
 
 const OK_TO_STOP: &str = "\
-Check whether these servers can be stopped together without losing a quorum.
+Check whether these servers can be stopped without losing a quorum or messages.
 
 Usage: metawatch ok-to-stop [OPTIONS] [SERVER]...
 
@@ -164,7 +164,7 @@ Options:
       --context <NAME>             Connect with this nats CLI context
   -s, --server <URLS>              Server URLs, separated by commas
       --wait <DURATION>            Wait up to this long for the stop to be safe
-      --keep-messages              Refuse if a memory stream would lose messages
+      --keep-messages=false        Accept that the restart loses messages
       --strict                     Also refuse for R1 and R2 streams, and if the
                                    server has more messages than other replicas
       --ignore <ACCOUNT[/STREAM]>  Ignore this account or stream
@@ -173,7 +173,7 @@ Options:
 
 Examples:
   metawatch ok-to-stop s2 --context system
-  metawatch ok-to-stop s2 --keep-messages --wait 10m && systemctl restart nats
+  metawatch ok-to-stop s2 --wait 10m && systemctl restart nats
 
 Exit codes: 0 OK to stop, 2 not OK to stop, 3 cannot tell
 This is not a lock: two callers can each get an OK for a different server.

@@ -118,18 +118,19 @@ fn check_report(
     )?;
     selection::select_known_groups(&mut observation.result, groups, watcher_reply.as_ref().ok())?;
     let group_names = watcher_reply.as_ref().map(|report| report.names.clone()).unwrap_or_default();
+    let is_vouched_for = watcher_reply.as_ref().is_ok_and(|it| it.vouches_for(&observation.result.step.view));
     let alerts = adopt_causes(&mut observation.result, watcher_reply, groups, &rules(&flags.rules));
     let is_ok = Assessment::new(&observation.result, &observation.alerts).status == Status::Ok
         && !alerts.iter().any(OpenAlert::is_critical);
-    let may_be_broken = health.have_errors() || alerts.iter().any(|it| it.check == ASSETS_BROKEN.code);
-    // List the streams and consumers only when needed, because that is expensive for the servers, and a
-    // monitoring system runs this check all day.
-    let (assets, inventories) =
-        if !is_ok || (is_about_assets && (may_be_broken || format == CheckFormat::Text)) {
-            assets(&mut observation, &args.assets, &group_names, connection.as_ref(), left)?
-        } else {
-            Default::default()
-        };
+    let may_be_broken =
+        !is_vouched_for || health.have_errors() || alerts.iter().any(|it| it.check == ASSETS_BROKEN.code);
+    // Listing the streams and consumers is expensive for the servers, and a monitoring system runs this check all
+    // day, so leave that to a watcher if there is one. The format must not decide, or it would change the verdict.
+    let (assets, inventories) = if !is_ok || (is_about_assets && may_be_broken) {
+        assets(&mut observation, &args.assets, &group_names, connection.as_ref(), left)?
+    } else {
+        Default::default()
+    };
     if is_ok {
         health.note_unchecked(&mut observation.result);
         health.warn_of_unlisted(&mut observation.result, |target| {

@@ -57,7 +57,7 @@ impl HealthChecks {
         let unchecked = with_streams.filter_map(|(it, check)| {
             Some((
                 it.name.to_string(),
-                check.as_ref().map_or_else(|why| Some(why.as_str()), |it| it.unchecked_reason())?,
+                check.as_ref().map_or_else(|why| Some(why.clone()), HealthCheck::unchecked_reason)?,
             ))
         });
         for text in describe_unchecked(unchecked) {

@@ -11,7 +11,7 @@ use super::invocation::Invocation;
 use super::runtime::block_on;
 use super::settings::{instance, monitor, one_shot_settings};
 use crate::base::rules::Rules;
-use crate::decide::check::{ASSETS_BROKEN, broken_assets, of_group};
+use crate::decide::check::{ASSETS_BROKEN, MESSAGES_LOST, broken_assets, lost_messages, of_group};
 use crate::decide::impact;
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_report::{GroupNames, WatcherReport};
@@ -56,8 +56,8 @@ impl AssetFlags {
 }
 
 /// Finds the streams and consumers that are affected or catching up. `left` returns the time remaining until
-/// `--deadline`. Any that are broken although their servers are running are added to the findings, so that
-/// the command never shows OK while a stream is down.
+/// `--deadline`. Any that are broken although their servers are running, or have lost messages, are added to the
+/// findings, so that the command never shows OK while a stream is down.
 pub(super) fn assets(
     observation: &mut FullObservation,
     flags: &AssetFlags,
@@ -74,7 +74,8 @@ pub(super) fn assets(
     };
     let EpochResult { step: Step { view, findings, checks, .. }, check_results, .. } =
         &mut observation.result;
-    let is_chosen = checks.iter().any(|check| check.code == ASSETS_BROKEN.code);
+    let [is_chosen, is_loss_chosen] =
+        [ASSETS_BROKEN.code, MESSAGES_LOST.code].map(|code| checks.iter().any(|check| check.code == code));
     let broken = |group: &GroupView, inventories: &Inventories| {
         let inventory = inventories.get(&group.key).filter(|_| is_chosen)?;
         broken_assets(group, of_group(findings, &group.key), inventory)
@@ -91,13 +92,21 @@ pub(super) fn assets(
         timeout(limit(), inventory::confirm(config, &groups, &mut listed)).await.ok();
         Ok(listed)
     })?;
-    let faults: Vec<_> = view.groups.iter().filter_map(|group| broken(group, &inventories)).collect();
+    let lost = |group: &GroupView| {
+        lost_messages(group, inventories.get(&group.key).filter(|_| is_loss_chosen)?, view.epoch.closed, true)
+    };
+    let faults: Vec<_> =
+        view.groups.iter().flat_map(|group| [broken(group, &inventories), lost(group)]).flatten().collect();
     for fault in faults {
         findings.insert(findings.partition_point(|it| it.group <= fault.group), fault.finding.clone());
         Arc::make_mut(check_results).insert(fault);
     }
     let reports = impact::reports(&inventories, view, findings, &observation.alerts, true);
-    Ok((AssetOverview::new(&reports, view, &check_results.groups_with_local_impact()), inventories))
+    let overview = AssetOverview::new(&reports, view, &check_results.groups_with_local_impact());
+    if is_chosen || is_loss_chosen {
+        observation.result.warn_of_orphans(&inventories);
+    }
+    Ok((overview, inventories))
 }
 
 /// How long to keep polling.

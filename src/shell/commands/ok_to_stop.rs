@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use clap::Args;
+use clap::builder::{BoolishValueParser, NonEmptyStringValueParser};
+use clap::{ArgAction, Args};
 
 use super::impact::ImpactFormat;
 use super::invocation::Invocation;
 use super::runtime::block_on;
 use crate::decide::stop_gate::{GateDecision, StopRequest};
+use crate::observe::wire::version::version;
 use crate::present::report::json;
 use crate::shell::cli::values;
 use crate::shell::failure::Failure;
@@ -18,7 +20,7 @@ use crate::tools::stop_report::StopReport;
 pub(super) const HELP: &str = "\
 Examples:
   metawatch ok-to-stop s2
-  metawatch ok-to-stop s2 --keep-messages --wait 10m && systemctl restart nats
+  metawatch ok-to-stop s2 --wait 10m && systemctl restart nats
   metawatch ok-to-stop s2 --ignore LAB --ignore APP/SCRATCH
   metawatch ok-to-stop s4 s5 --strict --format json
   metawatch ok-to-stop --any
@@ -27,10 +29,11 @@ Exit codes:
   0  OK to stop: the remaining servers are running, connected to each other and
      able to store messages. A quorum of current peers remains for the meta
      group and for every stream and durable consumer with three or more
-     replicas. Those peers are not missing any data that a stopping server holds
+     replicas. As far as the servers' message counts show, those peers have
+     every needed message, and the restart itself loses none
   2  not OK to stop: one of these conditions is not met, or a running watcher
      has a critical alert about another server in the same meta group,
-     or warns that the servers have deleted streams
+     or about lost messages
   3  cannot tell
 
 The output lists anything that could not be checked. An OK for --any does not
@@ -49,15 +52,24 @@ pub(crate) struct StopArgs {
     #[arg(long, conflicts_with = "names")]
     any: bool,
     /// Also refuse if an R1 or R2 stream or durable consumer would be unavailable, or if a stopping replica has more
-    /// messages than every remaining one. By default, such a difference blocks only if it shows that messages are
-    /// missing
+    /// messages than every remaining one, even if nobody seems to need them
     #[arg(long)]
     strict: bool,
-    /// Also refuse if the stop would empty a memory stream, or reset a sequence that a mirror or source depends on
-    #[arg(long)]
+    /// Refuse if the restart would lose messages or a consumer's position, as with an R1 memory stream. Pass
+    /// --keep-messages=false to accept the loss
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, default_value_t = true, hide_possible_values = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = BoolishValueParser::new())]
+    #[arg(overrides_with = "keep_messages")]
     keep_messages: bool,
+    /// Allow stopping the replica that has the most messages of this stream, but still protect its quorum; can be
+    /// repeated
+    #[arg(long, value_name = "ACCOUNT/STREAM", value_parser = NonEmptyStringValueParser::new())]
+    accept_difference: Vec<String>,
+    /// The nats-server version that the servers will start with, once you have installed it
+    #[arg(long, value_name = "VERSION", value_parser = server_version)]
+    next_version: Option<String>,
     /// Ignore an account, or a stream and its consumers; can be repeated
-    #[arg(long, value_name = "ACCOUNT[/STREAM]", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "ACCOUNT[/STREAM]", value_parser = NonEmptyStringValueParser::new())]
     ignore: Vec<String>,
     /// Wait up to this long for the stop to be safe
     #[arg(long, value_name = "DURATION", value_parser = wait)]
@@ -78,9 +90,36 @@ fn wait(text: &str) -> Result<Duration, String> {
     values::between(text, Duration::ZERO, Duration::from_secs(7 * 86_400))
 }
 
+/// Accepts the `v` that `nats-server --version` prints.
+fn server_version(text: &str) -> Result<String, &'static str> {
+    let text = text.strip_prefix('v').unwrap_or(text);
+    version(text).map(|_| text.to_owned()).ok_or("expected a version such as 2.14.5")
+}
+
 pub(super) fn run(args: StopArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let StopArgs { names, any, strict, keep_messages, ignore, wait, group, prefix, format } = args;
-    let stop = StopRequest { servers: names, any, group, strict, keep_messages, ignore };
+    let StopArgs {
+        names,
+        any,
+        strict,
+        keep_messages,
+        accept_difference,
+        next_version,
+        ignore,
+        wait,
+        group,
+        prefix,
+        format,
+    } = args;
+    let stop = StopRequest {
+        servers: names,
+        any,
+        group,
+        strict,
+        keep_messages,
+        ignore,
+        accept_difference,
+        next_version,
+    };
     let mut last_line = String::new();
     let progress = |decision: &GateDecision| {
         let line = StopReport::new(&stop, decision).progress();

@@ -68,6 +68,7 @@ impl WatcherSubscriptions {
                 domain: Name::new(&group.domain),
                 answering: group.answering.unwrap_or(0),
                 unreachable: None,
+                inventory: None,
             });
             self.report.groups = known.collect();
             self.system = heartbeat.and_then(|it| it.system);

@@ -183,7 +183,12 @@ async fn check(
     counted_errors: HealthErrors,
 ) -> Result<HealthCheck, String> {
     let plan = HealthPlan::new(target, snapshot)?;
-    let first = execute(requester, target, &plan).await?;
+    let mut first = execute(requester, target, &plan).await?;
+    // A healthy peer is briefly not current while many streams or consumers are being created.
+    if counted_errors == HealthErrors::Lasting && first.meta_error.is_some() {
+        sleep(REPEAT_AFTER).await;
+        first = execute(requester, target, &plan).await?;
+    }
     if counted_errors == HealthErrors::All || !first.needs_repeating() {
         return Ok(first);
     }
@@ -201,7 +206,7 @@ async fn execute(
 ) -> Result<HealthCheck, String> {
     check_reply_fits(requester, target).await?;
     let mut check = healthz(requester, target, HealthPlan::META_REQUEST.to_owned()).await?;
-    if check.meta_write_error.is_some() {
+    if check.unchecked_reason().is_some() {
         return Ok(check);
     }
     let subject = Question::Raft.subject();

@@ -3,7 +3,7 @@
 //! The *inventory* records which servers hold the replicas of each stream and consumer ("asset"). A *refresh*
 //! queries the servers to bring it up to date.
 
-mod exchange;
+pub(super) mod exchange;
 
 use std::time::Duration;
 

@@ -534,7 +534,7 @@ fn overview<'a>(result: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a>
         summary: &heartbeat.summary,
         incidents: alerts.len(),
         alerts: alerts.into_iter().take(ALERTS_MAX).enumerate().map(listed).collect(),
-        groups: KnownGroup::all_of(&result.step.view),
+        groups: result.known_groups(),
         monitor: &heartbeat.monitor,
         system: heartbeat.system.as_deref(),
         planned_grace_ms: result.planned_grace.map(millis),

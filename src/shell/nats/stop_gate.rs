@@ -8,10 +8,10 @@ use async_nats::Client;
 use futures_util::StreamExt;
 use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 
-use crate::base::name::Name;
+use crate::base::name::{Name, PeerId};
 use crate::decide::stop_gate::{
-    EvidenceCollector, GateDecision, GateEvidence, GateRequest, Polls, SNAPSHOT_INTERVAL, Safety,
-    StopRequest, WatcherResponse,
+    EvidenceCollector, GateDecision, GateEvidence, GateRequest, KnownGaps, Polls, SNAPSHOT_INTERVAL, Safety,
+    StandaloneServers, StopRequest, WatcherResponse,
 };
 use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::wire::decode_jsz;
@@ -23,7 +23,7 @@ use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{FailoverHandle, Link, Retry, connect};
 use crate::shell::nats::poller::{PollResult, Poller};
 use crate::shell::nats::request::run_blocking;
-use crate::shell::nats::{asset_snapshot, gate_reports, health, request};
+use crate::shell::nats::{asset_snapshot, gate_reports, health, inventory, request};
 
 /// With `--wait`, the pause before checking again whether the servers can be stopped.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -80,20 +80,28 @@ pub(crate) async fn gather<W: Future<Output = WatcherResponse>>(
     config: &ConnectConfig,
     clock: Clock,
     stops: Vec<StopRequest>,
+    prefix: &str,
     watcher: impl Fn() -> W,
 ) -> Result<GateEvidence, Failure> {
-    GateRunner::new(config, clock).gather(stops, |_| watcher()).await
+    GateRunner::new(config, clock).gather(stops, prefix, |_| watcher()).await
 }
 
 struct GateRunner {
     config: ConnectConfig,
     clock: Clock,
     connection: Option<(FailoverHandle, Poller)>,
+    /// The gaps that the earlier attempts have proved.
+    gaps: KnownGaps,
 }
 
 impl GateRunner {
     fn new(config: &ConnectConfig, clock: Clock) -> Self {
-        Self { config: config.watching_every(SNAPSHOT_INTERVAL), clock, connection: None }
+        Self {
+            config: config.watching_every(SNAPSHOT_INTERVAL),
+            clock,
+            connection: None,
+            gaps: KnownGaps::default(),
+        }
     }
 
     async fn connection(&mut self) -> Result<&mut (FailoverHandle, Poller), Failure> {
@@ -129,7 +137,11 @@ impl GateRunner {
 
     async fn attempt(&mut self, stop: &StopRequest, prefix: &str) -> Result<GateDecision, Failure> {
         let clock = self.clock;
-        let evidence = self.gather(vec![stop.clone()], |link| ask_watcher(link, prefix, clock)).await?;
+        let evidence =
+            self.gather(vec![stop.clone()], prefix, |link| ask_watcher(link, prefix, clock)).await?;
+        if let Some(gaps) = evidence.gaps() {
+            self.gaps = gaps;
+        }
         if stop.any {
             gate_reports::send(&self.failover_handle().await?.client, prefix, &evidence.reports(stop)).await;
         }
@@ -139,10 +151,11 @@ impl GateRunner {
     async fn gather<W: Future<Output = WatcherResponse>>(
         &mut self,
         stops: Vec<StopRequest>,
+        prefix: &str,
         watcher: impl Fn(FailoverHandle) -> W,
     ) -> Result<GateEvidence, Failure> {
         let (clock, reply_timeout) = (self.clock, self.config.timeout);
-        let (mut collector, mut link) = (EvidenceCollector::new(stops), None);
+        let (mut collector, mut link) = (EvidenceCollector::new(stops, self.gaps.clone()), None);
         loop {
             collector = run_blocking(move || {
                 collector.advance(clock.now());
@@ -179,6 +192,13 @@ impl GateRunner {
                     asset_snapshot::explain(link, snapshot, streams, reply_timeout).await;
                 }
                 GateRequest::Watcher(answer) => *answer = watcher(self.failover_handle().await?).await,
+                GateRequest::Inventories(inventories) => {
+                    let handle = self.lists(&mut link).await?.failover_handle();
+                    *inventories = inventory::exchange::fetch(&handle, prefix, true).await;
+                }
+                GateRequest::Standalone(servers) => {
+                    ask_directly(&self.failover_handle().await?, servers).await
+                }
                 GateRequest::Heartbeats(payloads) => {
                     let client = self.failover_handle().await?.client;
                     // These requests make the servers publish `STATSZ` heartbeats, to test their routes.
@@ -251,24 +271,51 @@ async fn ask_watcher(link: FailoverHandle, prefix: &str, clock: Clock) -> Watche
     WatcherResponse::Silent
 }
 
+/// Calls `visit` with a connection to each known address, and returns the results of `visit` that are ready in time.
+async fn visit_each<T: Send + 'static, F: Future<Output = Option<T>> + Send>(
+    link: &FailoverHandle,
+    visit: impl Fn(Client) -> F + Clone + Send + 'static,
+) -> Vec<T> {
+    let results = Arc::new(Mutex::new(Vec::new()));
+    let collected = Arc::clone(&results);
+    let collect = move |client: Client| {
+        let (visiting, collected) = (visit(client), Arc::clone(&collected));
+        async move {
+            let result = visiting.await;
+            collected.lock().map(|mut all| all.extend(result)).ok();
+        }
+    };
+    let all = async { tokio::join!(collect(link.client.clone()), link.visit_others(collect.clone())) };
+    timeout(ALL_POLLS_TIMEOUT, all).await.ok();
+    results.lock().map(|mut all| std::mem::take(&mut *all)).unwrap_or_default()
+}
+
 /// Tests the routes by connecting to each server whose ID is in `runs`, if it is reachable, and polling
 /// through it. Returns each server's ID with the IDs of the servers that responded through it.
 async fn poll_through_each(link: &FailoverHandle, runs: BTreeSet<Name>) -> Vec<(Name, BTreeSet<Name>)> {
-    let (runs, polls) = (Arc::new(runs), Arc::new(Mutex::new(Vec::new())));
-    let results = Arc::clone(&polls);
+    let runs = Arc::new(runs);
     let poll = move |client: Client| {
-        let (runs, polls) = (Arc::clone(&runs), Arc::clone(&polls));
+        let runs = Arc::clone(&runs);
         async move {
-            let through = Name::new(&client.server_info().server_id);
-            if runs.contains(&through) {
-                let responding = responding(&client, &runs).await;
-                polls.lock().map(|mut polls| polls.push((through, responding))).ok();
-            }
+            let through = Some(Name::new(&client.server_info().server_id)).filter(|id| runs.contains(id))?;
+            Some((through, responding(&client, &runs).await))
         }
     };
-    let all = async { tokio::join!(poll(link.client.clone()), link.visit_others(poll.clone())) };
-    timeout(ALL_POLLS_TIMEOUT, all).await.ok();
-    results.lock().map(|mut polls| std::mem::take(&mut *polls)).unwrap_or_default()
+    visit_each(link, poll).await
+}
+
+/// Requests `JSZ` from the wanted servers over connections of their own.
+async fn ask_directly(link: &FailoverHandle, servers: &mut StandaloneServers) {
+    let wanted = Arc::new(servers.wanted().clone());
+    let ask = move |client: Client| {
+        let is_wanted = wanted.contains(&PeerId::of_server(&client.server_info().server_name));
+        async move {
+            let mut replies =
+                request::OpenRequest::new(PING_JSZ, "").send(is_wanted.then_some(&client)?).await.ok()?;
+            timeout(POLL_THROUGH_TIMEOUT, replies.next()).await.ok()?
+        }
+    };
+    visit_each(link, ask).await.iter().for_each(|reply| servers.add_reply(&reply.payload));
 }
 
 async fn responding(client: &Client, runs: &BTreeSet<Name>) -> BTreeSet<Name> {

@@ -20,6 +20,7 @@ fn server(name: &str, cluster: &str, version: &str) -> ServerView {
         domain: Name::new(""),
         version: Name::new(version),
         part: Part::Member,
+        is_jetstream_configured: true,
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) fn ok_to_stop(system: &mut System, stop: &StopRequest) -> Value {
 }
 
 pub(super) fn evidence(system: &mut System, stop: &StopRequest) -> Option<GateEvidence> {
-    let mut collector = EvidenceCollector::new(vec![stop.clone()]);
+    let mut collector = EvidenceCollector::new(vec![stop.clone()], Default::default());
     loop {
         collector.advance(system.stamp());
         match collector.request(system.stamp()) {
@@ -46,6 +46,8 @@ fn handle_request(system: &mut System, request: GateRequest<'_>) -> Option<()> {
         // These requests can go unanswered: the simulated groups have no stale voters, and a missing replica
         // blocks the stop even without an explanation.
         GateRequest::Voters(..) | GateRequest::SystemGroups(..) | GateRequest::Explain(..) => system.now += 5,
+        // The simulated watcher keeps no inventory, and no simulated server runs without its cluster.
+        GateRequest::Inventories(_) | GateRequest::Standalone(_) => system.now += 20,
         GateRequest::Health(snapshot, targets) => {
             targets.iter().for_each(|target| check_health(system, snapshot, target))
         }

@@ -54,7 +54,11 @@ impl OrphanSearch {
     }
 
     pub(crate) fn add_listed(&mut self, stream: &JudgedAsset<'_>, may_lack_log: impl Fn(PeerId) -> bool) {
-        let nodes = || stream.members(|state| state.votes() || state == ReplicaState::Full);
+        let nodes = || {
+            stream.members(|state| {
+                state.votes() || [ReplicaState::Full, ReplicaState::Replaying].contains(&state)
+            })
+        };
         // Count the replicas that exist, because fewer peers may be left than the stream should have.
         let has_quorum = nodes().count() >= quorum(stream.replicas.len());
         let without_node = || stream.members(|state| state == ReplicaState::NoRaftNode);

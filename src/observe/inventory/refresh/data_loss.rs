@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::InventoryBuilder;
-use crate::base::name::PeerId;
+use super::{InventoryBuilder, InventoryRefresh};
+use crate::base::name::{Name, PeerId};
 use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot};
-use crate::observe::inventory::losses::Orphans;
+use crate::observe::inventory::losses::{Hosting, Orphans};
 use crate::observe::inventory::{Inventory, LostStream, Placement, ProcessContinuity, TotalLoss};
 use crate::observe::replication::JudgedAsset;
+use crate::observe::wire::version::deletes_redeclared_streams;
 
 /// A stream that is missing after a restart of all servers, or was created again.
 pub(super) struct GoneStream {
@@ -15,6 +16,37 @@ pub(super) struct GoneStream {
     pub(super) members: BTreeSet<PeerId>,
     /// Whether it is a memory stream that only looks new. Any restart of all servers empties those.
     pub(super) may_have_survived: bool,
+}
+
+impl InventoryRefresh {
+    fn hosting(&self, stream: &JudgedAsset<'_>, snapshot: &AssetSnapshot) -> Hosting {
+        let has_same_servers = |it: &&Placement| it.members.iter().eq(stream.replicas.keys());
+        let Some(Placement { members, condition, .. }) =
+            self.before.placement_of(stream.key).filter(has_same_servers)
+        else {
+            return Hosting::Other;
+        };
+        let has_stayed = |peer| snapshot.servers.get(peer).is_some_and(|it| self.has_stayed(*peer, &it.run));
+        let may_empty_streams = |peer| {
+            let has_just_returned =
+                self.before.hosts.get(peer).is_some_and(|host| host.returned_ns.is_some());
+            self.unsafe_version(*peer).is_some() && (has_just_returned || !has_stayed(peer))
+        };
+        if members.len() == 1 && !stream.in_memory && members.iter().any(may_empty_streams) {
+            Hosting::RestartedUnsafely
+        } else if !members.iter().all(has_stayed) {
+            Hosting::Restarted
+        } else if condition.is_healthy() {
+            Hosting::Unbroken
+        } else {
+            Hosting::Other
+        }
+    }
+
+    /// Returns a server's version if it can empty an R1 stream when it starts.
+    pub(super) fn unsafe_version(&self, peer: PeerId) -> Option<&Name> {
+        self.target(peer).map(|it| &it.version).filter(|it| deletes_redeclared_streams(it.as_str()))
+    }
 }
 
 impl InventoryBuilder<'_> {
@@ -56,8 +88,11 @@ impl InventoryBuilder<'_> {
     pub(super) fn keep_vanished_sequences(&mut self) {
         let (refresh, snapshot) = (self.refresh, self.snapshot);
         let is_unlisted = |key: &AssetKey| !snapshot.assets.contains_key(key);
-        let watched = refresh.before.placements.iter().filter(|it| refresh.would_list(it, snapshot));
-        let deleted: BTreeSet<AssetKey> = watched.flat_map(Placement::keys).filter(is_unlisted).collect();
+        let keys = refresh.before.placements.iter().flat_map(|it| it.stream_keys().map(move |key| (key, it)));
+        let deleted: BTreeSet<AssetKey> = keys
+            .filter(|(key, it)| is_unlisted(key) && refresh.would_list(key, it, snapshot))
+            .map(|(key, _)| key)
+            .collect();
         let has_vanished = |key: &AssetKey| is_unlisted(key) && !deleted.contains(key);
         self.sequences.keep_vanished(&refresh.before.sequences, self.now_ns, has_vanished);
     }
@@ -65,11 +100,19 @@ impl InventoryBuilder<'_> {
     /// Looks for evidence that a listed stream has lost messages.
     pub(super) fn look_for_loss(&mut self, stream: &JudgedAsset<'_>, later: &AssetSnapshot) {
         let Inventory { sequences, consumers_ahead, continuity, losses, .. } = &self.refresh.before;
-        let earlier = self.sequences.follow(stream, sequences);
-        let delivered = self.ahead.follow(stream, [self.snapshot, later], consumers_ahead);
-        if let Some(highest) = earlier.max(delivered) {
-            let lost = LostStream::new(stream.key, &self.accounts, Some((highest, stream.sequence)));
-            if earlier.is_some() || !losses.iter().any(|loss| loss.names(&lost.label)) {
+        let (refresh, snapshot) = (self.refresh, self.snapshot);
+        let hosting = || refresh.hosting(stream, snapshot);
+        let fallen = self.sequences.follow(stream, sequences, hosting);
+        let delivered = self.ahead.follow(stream, [snapshot, later], consumers_ahead);
+        if let Some(numbers) = fallen.max(delivered.map(|delivered| (delivered, stream.sequence))) {
+            // Without a restart, a consumer may be ahead since long ago, or since a backup was restored.
+            let is_proven =
+                fallen.is_some() || [Hosting::Restarted, Hosting::RestartedUnsafely].contains(&hosting());
+            let lost = LostStream {
+                in_files: is_proven && !stream.in_memory,
+                ..LostStream::new(stream.key, &self.accounts, Some(numbers))
+            };
+            if fallen.is_some() || !losses.iter().any(|loss| loss.names(&lost.label)) {
                 self.record_loss(lost, stream.replicas.keys());
             }
         }
@@ -78,9 +121,10 @@ impl InventoryBuilder<'_> {
         // must have fallen, because declaring a stream again can change its creation time (before nats-server
         // 2.12.15 and 2.14.5).
         if self.is_after_full_restart
+            && fallen.is_none()
             && sequences.before_recreation(stream).is_some_and(|old| stream.sequence < old)
             && continuity.ended_before(stream.created_ns)
-            && self.refresh.before.has_stream(stream.key)
+            && self.refresh.before.placement_of(stream.key).is_some()
         {
             let (key, members) = (stream.key.clone(), stream.replicas.keys().copied().collect());
             self.gone.push(GoneStream { key, members, may_have_survived: stream.in_memory });

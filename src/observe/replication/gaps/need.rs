@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::expected_count;
 use crate::base::name::PeerId;
-use crate::observe::asset_snapshot::{Asset, ReplicaCounts, Retention, StreamSample};
+use crate::observe::asset_snapshot::{Asset, ReplicaCounts, Retention, StreamSample, StreamSettings};
 
 /// How many tokens of a consumer's filter subject are compared.
 const TOKENS_MAX: usize = 32;
@@ -29,33 +29,62 @@ pub(super) fn is_below_need(
     if depends_on_consumers {
         return Some(own.messages < expected_count(own, [awaited(stream, sample)?, awaited(stream, next)?]));
     }
-    // Compare KV buckets by subject count, because a crash can bring back the revisions of a purged key. Fall
-    // back to messages if the server reports no subject count.
-    let count = |it: &ReplicaCounts| {
-        if settings.limits_each_subject && it.subjects > 0 { it.subjects } else { it.messages }
-    };
-    let of_other = [sample.replicas.get(&other)?, next.replicas.get(&other)?].map(|it| (count(it), it.last));
+    let missing = missing_keys_or_messages(settings, peer, other, [sample, next])?;
+    // A crash can inflate a replica's count. That is unlikely to happen identically on two servers, so require the
+    // other replicas to agree with each other.
+    let tolerance = if may_undo_deletes(settings) { 0 } else { missing / 4 };
+    Some(missing > 0 && (!may_undo_removals(settings) || others_agree(settings, sample, peer, tolerance)))
+}
+
+/// Whether a crash can bring back messages that were deleted, had expired or were rolled up.
+pub(super) fn may_undo_removals(settings: StreamSettings) -> bool {
+    may_undo_deletes(settings) || settings.has_ttls || settings.may_undo_rollups
+}
+
+fn may_undo_deletes(settings: StreamSettings) -> bool {
+    settings.limits_each_subject && settings.allows_deletes
+}
+
+/// Returns the count by which replicas are compared. KV buckets are compared by subjects, because a crash can bring
+/// back the revisions of a purged key. Falls back to messages if the server reports no subject count.
+fn count(settings: StreamSettings, replica: &ReplicaCounts) -> u64 {
+    if settings.limits_each_subject && replica.subjects > 0 { replica.subjects } else { replica.messages }
+}
+
+/// Returns by how much the [`count`] of the replica on `peer` falls short of that on `other`.
+pub(super) fn missing_keys_or_messages(
+    settings: StreamSettings,
+    peer: PeerId,
+    other: PeerId,
+    [sample, next]: [&StreamSample; 2],
+) -> Option<u64> {
+    let own = *sample.replicas.get(&peer)?;
+    let of_other =
+        [sample.replicas.get(&other)?, next.replicas.get(&other)?].map(|it| (count(settings, it), it.last));
     // Cap the subject count at the message count, because a replica that lost a storage block can still
     // report its old number of subjects.
-    let missing = expected_count(own, of_other).saturating_sub(count(&own).min(own.messages));
+    Some(expected_count(own, of_other).saturating_sub(count(settings, &own).min(own.messages)))
+}
 
-    // With deletes, TTLs or rollups, a crash can bring back removed subjects and inflate a replica's count.
-    // That is unlikely to happen identically on two servers, so require the other replicas to agree with each
-    // other.
-    let may_undo_deletes = settings.limits_each_subject && settings.allows_deletes;
-    let others_must_agree = may_undo_deletes || settings.has_ttls || settings.may_undo_rollups;
-    let others = || sample.replicas.iter().filter(|(server, _)| **server != peer).map(|(_, it)| count(it));
-    let spread = others().max()? - others().min()?;
-    let others_agree = others().count() > 1 && spread <= if may_undo_deletes { 0 } else { missing / 4 };
-    Some(missing > 0 && (others_agree || !others_must_agree))
+/// Whether there are several replicas besides the one on `peer`, and their counts differ by at most `tolerance`.
+pub(super) fn others_agree(
+    settings: StreamSettings,
+    sample: &StreamSample,
+    peer: PeerId,
+    tolerance: u64,
+) -> bool {
+    let others =
+        || sample.replicas.iter().filter(|(server, _)| **server != peer).map(|(_, it)| count(settings, it));
+    others().count() > 1
+        && others().max().zip(others().min()).is_some_and(|(most, least)| most - least <= tolerance)
 }
 
 /// Returns a lower bound on the number of distinct messages in the consumers' backlogs, and the highest
 /// sequence that the backlogs can include.
 fn awaited(stream: &Asset, sample: &StreamSample) -> Option<(u64, u64)> {
-    let mut backlogs: Vec<_> =
-        sample.backlogs.as_ref()?.iter().filter(|(_, backlog)| **backlog > 0).collect();
-    backlogs.sort_by_key(|(_, backlog)| Reverse(**backlog));
+    let reported = sample.backlogs.as_ref()?.iter().filter_map(|(name, it)| Some((name, (*it)?.messages())));
+    let mut backlogs: Vec<_> = reported.filter(|(_, backlog)| *backlog > 0).collect();
+    backlogs.sort_by_key(|(_, backlog)| Reverse(*backlog));
     let (mut counted, mut total) = (Filters::default(), 0_u64);
     for (name, backlog) in backlogs {
         // A consumer that was created after the snapshot has unknown filters, so assume that it matches every
@@ -63,7 +92,7 @@ fn awaited(stream: &Asset, sample: &StreamSample) -> Option<(u64, u64)> {
         let filters = stream.consumer_filters.get(name).map_or(">", |filters| filters).split(' ');
         if !filters.clone().any(|filter| counted.overlap(filter)) {
             filters.for_each(|filter| counted.insert(filter));
-            total = total.saturating_add(*backlog);
+            total = total.saturating_add(backlog);
         }
     }
     Some((total, sample.replicas.values().map(|it| it.last).max()?))

@@ -267,11 +267,15 @@ fn fluctuating_counts_do_not_clear_confirmed_gap() {
 }
 
 /// Runs `ok-to-stop` for s2. `stores` returns the stream's counts for each snapshot or sample.
-fn gate(setup: Edit, strict: bool, mut stores: impl FnMut(usize) -> Stores) -> GateDecision {
+fn gate(setup: Edit, strict: bool, stores: impl FnMut(usize) -> Stores) -> GateDecision {
+    gate_with(setup, StopRequest { servers: vec!["s2".to_owned()], strict, ..StopRequest::default() }, stores)
+}
+
+fn gate_with(setup: Edit, stop: StopRequest, mut stores: impl FnMut(usize) -> Stores) -> GateDecision {
     let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+    cluster.change_all("S", "/config/storage", "file");
     setup(&mut cluster);
-    let (stop, mut list) =
-        (StopRequest { servers: vec!["s2".to_owned()], strict, ..StopRequest::default() }, 0);
+    let mut list = 0;
     let evidence = gather(&mut cluster, &stop, |cluster, request| {
         if matches!(request, GateRequest::Lists(..) | GateRequest::Sample(..)) {
             store(cluster, stores(list));
@@ -326,40 +330,93 @@ fn detects_gap_in_growing_stream() {
     }
 }
 
+/// An interest stream whose consumer has acknowledged everything.
+fn drained(cluster: &mut FakeCluster) {
+    cluster.change_all("S", "/config/retention", "interest");
+    cluster.change_all("S", "/consumer_detail/0/delivered/stream_seq", 900);
+}
+
 #[test]
-fn possible_gap_fails_ok_to_stop_only_if_strict() {
+fn fullest_replica_may_stop_only_if_nobody_needs_its_messages() {
+    use Safety::{Safe, Unknown};
     type Counts = fn(usize) -> Stores;
-    let cases: [(&str, Edit, Counts, Safety); 5] = [
+    let keeps_8: Counts = |_| [0, 8, 0].map(|it| [if it > 0 { 1 } else { 901 }, 900, it]);
+    let unacknowledged: Edit = |cluster| {
+        drained(cluster);
+        cluster.change(1, "S", "/consumer_detail/0/num_ack_pending", 3);
+    };
+    let abandoned_reader: Edit = |cluster| {
+        drained(cluster);
+        cluster.assets.insert("S/watch".to_owned(), vec![2]);
+    };
+    // The verdicts are those without and with `--strict`.
+    let cases: [(&str, Edit, Counts, [Safety; 2]); 10] = [
         (
             "purged revisions",
             bucket,
             |list| [1_014, 1_018, 1_016].map(|it| [1, 10_000 + 600 * list as u64, it]),
-            Safety::Unknown,
+            [Safe, Unknown],
         ),
-        ("expired messages", ttls, |_| [476, 484, 476].map(|it| [6, 2_680, it]), Safety::Unknown),
+        ("expired messages", ttls, |_| [476, 484, 476].map(|it| [6, 2_680, it]), [Safe, Unknown]),
         (
             "expired or lost at the front",
             ttls,
             |_| [[301, 900, 600], [1, 900, 900], [301, 900, 600]],
-            Safety::Unknown,
+            [Safe, Unknown],
         ),
         (
             "the consumer's leader has fewer",
             interest,
             |_| [700, 708, 700].map(|it| [1, 900, it]),
-            Safety::Unknown,
+            [Unknown; 2],
         ),
-        ("as full a replica stays", interest, |_| [700, 708, 708].map(|it| [1, 900, it]), Safety::Safe),
+        ("as full a replica stays", interest, |_| [700, 708, 708].map(|it| [1, 900, it]), [Safe; 2]),
+        ("the consumer has passed them", drained, keeps_8, [Safe, Unknown]),
+        ("it has not acknowledged them", unacknowledged, |_| [3, 8, 3].map(|it| [1, 900, it]), [Unknown; 2]),
+        ("only a reader that left is behind", abandoned_reader, keeps_8, [Safe, Unknown]),
+        (
+            "the consumer's leader has none of them",
+            |it| it.change_all("S", "/config/retention", "interest"),
+            keeps_8,
+            [Unknown; 2],
+        ),
+        ("the counts are equal", interest, |_| [[1, 900, 700]; 3], [Safe; 2]),
     ];
-    for (what, setup, stores, strictly) in cases {
-        let [plain, strict] = [false, true].map(|strict| gate(setup, strict, stores));
-        assert_eq!(
-            (plain.safety(), plain.diverged.len(), strict.safety()),
-            (Safety::Safe, 1, strictly),
-            "{what}"
-        );
-        assert!(strict.changing.iter().all(|it| it.may_have_holes), "{what}");
+    for (what, setup, stores, expected) in cases {
+        let decisions = [false, true].map(|strict| gate(setup, strict, stores));
+        assert_eq!(decisions.each_ref().map(GateDecision::safety), expected, "{what}");
+        let differs = stores(0).iter().any(|it| *it != stores(0)[0]);
+        for decision in decisions {
+            let is_noted = decision.safety() != Safe || decision.diverged.len() == usize::from(differs);
+            assert!(is_noted && decision.changing.iter().all(|it| it.may_have_holes), "{what}");
+        }
     }
+}
+
+#[test]
+fn accepted_difference_still_protects_quorum_and_proved_gaps() {
+    let stop = || StopRequest {
+        servers: vec!["s2".to_owned()],
+        accept_difference: vec!["APP/S".to_owned()],
+        ..StopRequest::default()
+    };
+    let lagging: Edit = |cluster| {
+        interest(cluster);
+        cluster.change(1, "S", "/cluster/replicas/1/lag", 5_000);
+    };
+    let cases: [(Edit, _, _); 3] = [
+        (interest, [700, 708, 700], Safety::Safe),
+        (lagging, [700, 708, 700], Safety::Unsafe),
+        (interest, [700, 708, 690], Safety::Unsafe),
+    ];
+    for (setup, messages, safety) in cases {
+        let decision = gate_with(setup, stop(), |_| messages.map(|it| [1, 900, it]));
+        assert_eq!(decision.safety(), safety, "{messages:?}");
+    }
+    let plain = StopRequest { accept_difference: Vec::new(), ..stop() };
+    let decision = gate_with(interest, plain.clone(), |_| [700, 708, 700].map(|it| [1, 900, it]));
+    let text = StopReport::new(&plain, &decision).text();
+    assert!(text.contains("--accept-difference 'APP/S'"), "{text}");
 }
 
 /// A replica with a gap may stop if a complete replica and a voting quorum remain.

@@ -8,8 +8,13 @@ use crate::observe::view::{History, merge};
 use crate::observe::wire::{Templates, decode_jsz};
 
 const REPLY: &str = r#"{"server":{"name":"s1","id":"N1","cluster":"c1","ver":"2.15.1"},"data":{"memory":1,"reserved_memory":2,"config":{"max_memory":3},"meta_cluster":{"name":"c1","leader":"s1","cluster_size":1,"peer":"k2My6qdB","example":4}}}"#;
-const SENT: ExtraUsage =
-    ExtraUsage { memory: Some(1), reserved_memory: Some(2), max_memory: Some(3), example: Some(4) };
+const SENT: ExtraUsage = ExtraUsage {
+    memory: Some(1),
+    reserved_memory: Some(2),
+    max_memory: Some(3),
+    accounts: None,
+    example: Some(4),
+};
 
 fn decoded(text: &str) -> (ExtraUsage, Vec<String>) {
     let reply = decode_jsz(text.as_bytes()).unwrap();

@@ -28,12 +28,12 @@ use crate::shell::nats::request::run_blocking;
 const PAGE_MAX: usize = 64 << 10;
 /// The maximum size of a transferred inventory in bytes, both before and after decompression.
 const BYTES_MAX: usize = 64 << 20;
-/// How long to wait for each chunk while all servers respond.
+/// How long to wait for each chunk if the command can do without the inventory.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait for each chunk while a server is down, because only a watcher knows that server's streams.
-const OUTAGE_PAGE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many times to attempt the transfer while a server is down, in case the checksum fails.
-const OUTAGE_TRIES: usize = 3;
+/// How long to wait for each chunk otherwise, as when only a watcher knows the streams of a server that is down.
+const ESSENTIAL_PAGE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How many times to attempt such a transfer, in case the checksum fails.
+const ESSENTIAL_TRIES: usize = 3;
 
 fn subject(prefix: &str) -> String {
     format!("{prefix}.watcher.inventory")
@@ -68,9 +68,15 @@ fn pack(inventories: &Inventories) -> std::io::Result<Vec<u8>> {
     Ok(packed)
 }
 
-/// Returns the inventories of any one watcher, or `None` if no watcher responds.
-pub(super) async fn fetch(link: &FailoverHandle, prefix: &str, has_failed: bool) -> Option<Inventories> {
-    let (tries, timeout) = if has_failed { (OUTAGE_TRIES, OUTAGE_PAGE_TIMEOUT) } else { (1, PAGE_TIMEOUT) };
+/// Returns the inventories of any one watcher, or `None` if no watcher responds. `is_essential` makes it
+/// wait longer and try again.
+pub(in crate::shell::nats) async fn fetch(
+    link: &FailoverHandle,
+    prefix: &str,
+    is_essential: bool,
+) -> Option<Inventories> {
+    let (tries, timeout) =
+        if is_essential { (ESSENTIAL_TRIES, ESSENTIAL_PAGE_TIMEOUT) } else { (1, PAGE_TIMEOUT) };
     for _ in 0..tries {
         let packed = pages(link, prefix, timeout).await?;
         let json = GzDecoder::new(&*packed).take(BYTES_MAX as u64);

@@ -11,6 +11,7 @@ use crate::base::name::shortened;
 use crate::decide::impact::{AssetFilter, AssetReports};
 use crate::decide::stop_gate::StopRequest;
 use crate::observe::view::ClusterView;
+use crate::observe::wire::version::version;
 use crate::tools::asset_reports::ImpactList;
 
 /// The JSON fields of a stream or consumer that are kept with `--no-asset-names`. Free-text reasons aren't
@@ -37,8 +38,13 @@ impl AssetQuery {
         if stop.any && !stop.servers.is_empty() {
             return Err(malformed("`any` takes no servers", example));
         }
-        if (stop.servers.is_empty() && !stop.any) || stop.ignore.iter().any(String::is_empty) {
+        if (stop.servers.is_empty() && !stop.any)
+            || stop.ignore.iter().chain(&stop.accept_difference).any(String::is_empty)
+        {
             return Err(malformed("a name is missing", example));
+        }
+        if stop.next_version.as_deref().is_some_and(|text| version(text).is_none()) {
+            return Err(malformed("`next_version` is not a version such as 2.14.5", example));
         }
         Ok(Self::OkToStop(stop))
     }
@@ -47,7 +53,7 @@ impl AssetQuery {
     pub(super) fn names_assets(&self) -> bool {
         match self {
             Self::Impact(filter) => *filter != AssetFilter::default(),
-            Self::OkToStop(stop) => !stop.ignore.is_empty(),
+            Self::OkToStop(stop) => !stop.ignore.is_empty() || !stop.accept_difference.is_empty(),
         }
     }
 }
@@ -124,6 +130,7 @@ mod tests {
             (r#"{"servers":"s2"}"#, "expected a sequence"),
             (r#"{"servers":["s2"],"ignore":[""]}"#, "a name is missing"),
             (r#"{"servers":["s2"],"keep-messages":true}"#, "`keep_messages`"),
+            (r#"{"servers":["s2"],"next_version":"latest"}"#, "not a version"),
             (&long, "more than 1024 bytes"),
         ] {
             let refused = AssetQuery::ok_to_stop(body.as_bytes()).expect_err("an error");

@@ -20,7 +20,7 @@ use crate::decide::alert::AlertTable;
 use crate::decide::check::{self, Verdict};
 use crate::decide::impact::{AssetReports, InventoryOptions};
 use crate::decide::stop_gate::{GateDecision, StopRequest, WatcherResponse};
-use crate::decide::watcher_report::{KnownGroup, WatcherReport};
+use crate::decide::watcher_report::WatcherReport;
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
 use crate::observe::view::Answer;
 use crate::pipeline::{EpochResult, Step};
@@ -175,11 +175,7 @@ impl Worker {
             return WatcherResponse::Silent;
         };
         let alerts = open_alerts::all(&Assessment::new(&result, &table)).collect();
-        let report = WatcherReport {
-            alerts,
-            groups: KnownGroup::all_of(&result.step.view),
-            ..WatcherReport::default()
-        };
+        let report = WatcherReport { alerts, groups: result.known_groups(), ..WatcherReport::default() };
         WatcherResponse::Received { report, asked }
     }
 
@@ -197,7 +193,9 @@ impl Worker {
         let evidence = match stops[..] {
             [] => Err(String::new()),
             _ => {
-                let gathered = stop_gate::gather(&self.config, self.clock, stops, || self.own_alerts()).await;
+                let gathered =
+                    stop_gate::gather(&self.config, self.clock, stops, &self.prefix, || self.own_alerts())
+                        .await;
                 gathered.map_err(|failure| failure.to_string())
             }
         };

@@ -4,9 +4,11 @@ mod listing;
 mod losses;
 mod orphans;
 mod outputs;
+mod proven_loss;
 mod stop_gate;
 mod stuck;
 mod total_loss;
+mod unlisted;
 mod writes;
 
 use std::collections::BTreeSet;
@@ -18,12 +20,16 @@ use crate::base::name::PeerId;
 use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
 use crate::decide::impact::{AssetReport, Availability, HealthResponse};
+use crate::decide::stop_gate::{self as gate, GateRequest, Safety, StopRequest, WatcherResponse};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
 use crate::observe::view::ClusterView;
-use crate::pipeline::{Pipeline, Settings};
+use crate::pipeline::{EpochResult, Pipeline, Settings};
+use crate::present::assessment::Assessment;
+use crate::present::report::open_alerts;
 use crate::publish::event::Monitor;
 use crate::tools::asset_reports::ImpactList;
+use crate::tools::stop_report::StopReport;
 
 /// A pipeline on a fake cluster, whose inventory refreshes complete immediately.
 struct Watcher {
@@ -145,6 +151,34 @@ impl Watcher {
         )
     }
 
+    /// Runs one epoch, but no refresh.
+    fn poll(&mut self) -> EpochResult {
+        let gathered = self.cluster.epoch(|number, now, timeout| self.pipeline.plan(number, now, timeout));
+        self.pipeline.run_epoch(&gathered)
+    }
+
+    /// Polls once more, and returns the verdict and the text of an `ok-to-stop` that asks this watcher.
+    fn ok_to_stop(&mut self, stop: &StopRequest) -> (Safety, String) {
+        let result = self.poll();
+        let assessment = Assessment::new(&result, self.pipeline.alert_table());
+        let alerts: Vec<_> = open_alerts::all(&assessment).collect();
+        let report = json!({"alerts": alerts, "groups": result.known_groups()});
+        let saved = json!(self.pipeline.keeper().inventories());
+        let evidence =
+            gate::fixture::gather(&mut self.cluster.clone(), stop, |cluster, request| match request {
+                GateRequest::Watcher(response) => {
+                    let report = serde_json::from_value(report.clone()).unwrap();
+                    *response = WatcherResponse::Received { report, asked: cluster.now };
+                }
+                GateRequest::Inventories(inventories) => {
+                    *inventories = serde_json::from_value(saved.clone()).unwrap()
+                }
+                request => gate::fixture::answer(cluster, request),
+            });
+        let decision = evidence.decision(stop);
+        (decision.safety(), StopReport::new(stop, &decision).text())
+    }
+
     /// Polls once more, and returns the output of `metawatch impact`.
     fn impact(&mut self) -> ImpactList {
         let gathered = self.cluster.epoch(|number, now, timeout| self.pipeline.plan(number, now, timeout));
@@ -163,6 +197,19 @@ impl Watcher {
     fn removal(&self) -> String {
         self.report().losses(PeerId::of_server("s3"))
     }
+}
+
+fn stop(server: u8) -> StopRequest {
+    StopRequest { servers: vec![format!("s{server}")], ..StopRequest::default() }
+}
+
+/// Returns a watcher that has seen these streams, in files, on three healthy servers.
+fn watching_files(version: &'static str, assets: &[(&str, &[u8])]) -> Watcher {
+    let mut cluster = FakeCluster { version, ..FakeCluster::new(3, assets) };
+    assets.iter().for_each(|(name, _)| cluster.change_all(name, "/config/storage", "file"));
+    let mut watcher = Watcher::new(cluster);
+    watcher.run(10);
+    watcher
 }
 
 /// Returns the state and the severity of each event of a check.

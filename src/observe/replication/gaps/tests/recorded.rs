@@ -31,18 +31,21 @@ fn report(cluster: &mut FakeCluster, stream: &Value, list: &Value) {
     }
     // Gap detection doesn't depend on which server leads a consumer, so s1 leads them all.
     let consumers = list["consumers"].as_object().unwrap().iter().map(|(name, it)| {
-        json!({"name": name, "cluster": {"leader": "s1"}, "config": {"filter_subjects": it["filters"]},
+        json!({"name": name, "cluster": {"leader": "s1"}, 
+            "config": {"filter_subjects": it["filters"], "durable_name": (it["durable"] == true).then_some(name)},
             "num_pending": it["num_pending"], "num_ack_pending": it["num_ack_pending"]})
     });
     cluster.change(1, name, "/consumer_detail", consumers.collect::<Value>());
 }
 
 /// Runs `ok-to-stop --any` on a recording. The samples are repeated if it needs more than were recorded.
-fn ask(stream: &Value, strict: bool) -> Safety {
+fn ask(stream: &Value, accepts_difference: bool) -> Safety {
     let mut cluster = FakeCluster::new(3, &[(stream["stream"].as_str().unwrap(), &[1, 2, 3])]);
     let (snapshots, samples) = stream["lists"].as_array().unwrap().split_at(2);
     let mut lists = snapshots.iter().chain(samples.iter().cycle());
-    let stop = StopRequest { any: true, strict, ..StopRequest::default() };
+    let accepted = accepts_difference.then(|| format!("APP/{}", stream["stream"].as_str().unwrap()));
+    let stop =
+        StopRequest { any: true, accept_difference: Vec::from_iter(accepted), ..StopRequest::default() };
     let evidence = gather(&mut cluster, &stop, |cluster, request| {
         if matches!(request, GateRequest::Lists(..) | GateRequest::Sample(..)) {
             report(cluster, stream, lists.next().unwrap());
@@ -52,18 +55,23 @@ fn ask(stream: &Value, strict: bool) -> Safety {
     evidence.decision(&stop).safety()
 }
 
-/// A replica that is missing needed messages makes `ok-to-stop` fail. A replica that has merely kept already
-/// removed messages does not.
+/// A replica that is missing needed messages makes `ok-to-stop` fail, even if the difference is accepted.
 #[test]
-fn only_real_gaps_block_stop_in_recorded_counts() {
+fn real_gaps_block_stop_in_recorded_counts() {
     for stream in one_in(3, recordings("holes")) {
         if stream["situation"] == "hole-on-the-consumers-leader" {
-            assert_eq!([ask(&stream, false), ask(&stream, true)], [Safety::Safe, Safety::Unknown]);
+            assert_eq!(ask(&stream, false), Safety::Unknown);
         } else {
-            assert_eq!(ask(&stream, false), Safety::Unsafe, "{stream}");
+            assert_eq!([ask(&stream, false), ask(&stream, true)], [Safety::Unsafe; 2], "{stream}");
         }
     }
+}
+
+/// The recordings lack the consumers' positions, so they can't show that the leftovers of a queue are unneeded.
+#[test]
+fn leftovers_are_never_gaps_in_recorded_counts() {
     for stream in one_in(40, recordings("leftovers")) {
-        assert_eq!(ask(&stream, false), Safety::Safe, "{stream}");
+        let is_queue = stream["config"]["retention"] != "limits";
+        assert_eq!(ask(&stream, is_queue), Safety::Safe, "{stream}");
     }
 }

@@ -1,13 +1,9 @@
 //! Tests that META_109 reports the streams that the servers delete after they have lost their meta log.
 
 use super::*;
-use crate::decide::stop_gate::{GateRequest, StopRequest, WatcherResponse, fixture};
+use crate::decide::stop_gate::fixture;
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::inventory::InventoryRefresh;
-use crate::pipeline::EpochResult;
-use crate::present::assessment::Assessment;
-use crate::present::report::open_alerts;
-use crate::tools::stop_report::StopReport;
 
 const ALL: [&str; 4] = ["A", "B", "ON1", "ON3"];
 const WARNING_THEN_PAGE: [&str; 2] = ["firing warning", "firing critical"];
@@ -208,14 +204,9 @@ fn new_stream_that_looks_old_does_not_hide_orphans() {
     }
 }
 
-fn poll(watcher: &mut Watcher) -> EpochResult {
-    let gathered = watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
-    watcher.pipeline.run_epoch(&gathered)
-}
-
 /// Returns the summary of `ok-to-stop --any` on healthy servers, and the reasons that it reports for META_110.
 fn ask_ok_to_stop(watcher: &mut Watcher) -> (String, Vec<String>) {
-    let result = poll(watcher);
+    let result = watcher.poll();
     let alerts: Vec<_> =
         open_alerts::all(&Assessment::new(&result, watcher.pipeline.alert_table())).collect();
     let report: WatcherReport = serde_json::from_value(json!({"alerts": alerts})).unwrap();
@@ -260,7 +251,7 @@ fn ok_to_stop_allows_a_stop_once_the_caution_is_withdrawn() {
 fn caution_reaches_ok_to_stop_behind_many_other_alerts() {
     let mut watcher = after_restart(&[1, 2, 3]);
     delete_early(&mut watcher);
-    let result = poll(&mut watcher);
+    let result = watcher.poll();
     let table = watcher.pipeline.alert_table();
     let alert = table.active().find(|alert| alert.identity.check == "META_109").unwrap();
     let explanation = open_alerts::explain_in_reply(&Assessment::new(&result, table), 100, alert);
@@ -431,4 +422,18 @@ fn leftover_of_a_deleted_stream_is_silent() {
     watcher.cluster.assets.clear();
     watcher.run(5);
     assert_eq!(lost(&watcher), [""; 0]);
+}
+
+#[test]
+fn nothing_is_ok_until_the_raft_nodes_run() {
+    let mut watcher = after_restart(&[1, 2, 3]);
+    let any = StopRequest { any: true, keep_messages: false, ..StopRequest::default() };
+    let warns =
+        |watcher: &mut Watcher| format!("{:?}", watcher.poll().step.view).contains("deleted as orphans");
+    assert!(warns(&mut watcher));
+    assert_ne!(watcher.ok_to_stop(&any).0, Safety::Safe);
+    watcher.cluster.changes.clear();
+    watcher.run(5);
+    assert!(!warns(&mut watcher));
+    assert_eq!(watcher.ok_to_stop(&any).0, Safety::Safe);
 }

@@ -1,0 +1,114 @@
+//! Tests that a proven loss in a file stream pages, and that `ok-to-stop` waits for the watcher to look for one.
+
+use super::*;
+
+type Edit = fn(&mut FakeCluster);
+
+const SINGLES: [(&str, &[u8]); 3] = [("ON1", &[1]), ("ON2", &[2]), ("ON3", &[3])];
+
+fn empty(cluster: &mut FakeCluster) {
+    cluster.store(3, "ON3", [0, 0, 0]);
+}
+
+fn recreate(cluster: &mut FakeCluster, seconds_ago: u64) {
+    cluster.change(3, "ON3", "/created", cluster.ago(seconds_ago));
+    cluster.store(3, "ON3", [1, 20, 20]);
+}
+
+fn losses_after(version: &'static str, edit: impl FnOnce(&mut Watcher)) -> Vec<String> {
+    let mut watcher = watching_files(version, &SINGLES);
+    edit(&mut watcher);
+    watcher.pipeline.keeper().options.every = Some(Duration::from_secs(5));
+    severities_of("META_109", &watcher.run(15))
+}
+
+#[test]
+fn fallen_sequence_pages_only_for_a_file_stream() {
+    for (storage, severity) in [("file", "firing critical"), ("memory", "firing warning")] {
+        let losses = losses_after("2.15.4", |watcher| {
+            watcher.cluster.change(3, "ON3", "/config/storage", storage);
+            watcher.cluster.restarts.push(3);
+            empty(&mut watcher.cluster);
+        });
+        assert_eq!(losses, [severity], "{storage}");
+    }
+}
+
+#[test]
+fn intended_changes_raise_nothing() {
+    let cases: [(&str, Edit); 4] = [
+        ("a purge", |cluster| cluster.store(3, "ON3", [1_001, 1_000, 0])),
+        ("a new stream or a restored backup", |cluster| recreate(cluster, 0)),
+        ("the same, by a slow clock", |cluster| recreate(cluster, 12)),
+        ("the same, after a restart", |cluster| {
+            cluster.restarts.push(3);
+            recreate(cluster, 0);
+        }),
+    ];
+    for (what, edit) in cases {
+        assert_eq!(losses_after("2.15.4", |watcher| edit(&mut watcher.cluster)), [""; 0], "{what}");
+    }
+}
+
+/// These versions give the emptied stream a new creation time, and publishers may already have passed the old sequence.
+#[test]
+fn stream_that_2_14_4_empties_at_a_restart_pages() {
+    let refilled: Edit = |cluster| {
+        cluster.change(3, "ON3", "/created", cluster.ago(0));
+        cluster.change(3, "ON3", "/state/first_ts", cluster.ago(0));
+        cluster.store(3, "ON3", [1, 5_000, 5_000]);
+    };
+    let after = |restarts: bool, edit: Edit| {
+        losses_after("2.14.4", |watcher| {
+            watcher.cluster.restarts.extend(restarts.then_some(3));
+            edit(&mut watcher.cluster);
+        })
+    };
+    for edit in [refilled, |cluster: &mut FakeCluster| recreate(cluster, 0)] {
+        assert_eq!(after(true, edit), ["firing critical"]);
+        assert_eq!(after(false, edit), [""; 0]);
+    }
+    assert_eq!(after(true, |cluster| cluster.change(3, "ON3", "/created", cluster.ago(0))), [""; 0]);
+}
+
+#[test]
+fn rollout_stops_after_the_first_server_loses_its_store() {
+    let mut watcher = watching_files("2.15.4", &SINGLES);
+    assert_eq!(watcher.ok_to_stop(&stop(3)).0, Safety::Safe);
+    watcher.cluster.restarts.push(3);
+    empty(&mut watcher.cluster);
+    assert_eq!(watcher.ok_to_stop(&stop(2)).0, Safety::Unknown);
+    watcher.run(10);
+    let (safety, text) = watcher.ok_to_stop(&stop(2));
+    assert!(safety == Safety::Unsafe && text.contains("META_109"), "{text}");
+}
+
+#[test]
+fn ok_to_stop_waits_until_a_restarted_server_is_measured() {
+    let mut watcher = watching_files("2.15.4", &SINGLES);
+    watcher.cluster.restarts.push(3);
+    let (safety, text) = watcher.ok_to_stop(&stop(2));
+    assert!(safety == Safety::Unknown && text.contains("whether s3 came back with its streams"), "{text}");
+    watcher.run(5);
+    assert_eq!(watcher.ok_to_stop(&stop(2)).0, Safety::Safe);
+
+    watcher.pipeline.keeper().options.every = None;
+    watcher.cluster.restarts.push(3);
+    assert_eq!(watcher.ok_to_stop(&stop(2)).0, Safety::Safe);
+}
+
+#[test]
+fn reported_gap_blocks_every_server_but_the_incomplete_one() {
+    let mut watcher = watching_files("2.15.4", &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+    watcher.cluster.change_all("S", "/config/retention", "interest");
+    watcher.cluster.change(1, "S", "/consumer_detail/0/num_pending", 1_000);
+    watcher.cluster.store(1, "S", [1, 1_000, 950]);
+    watcher.cluster.restarts.push(1);
+    assert_eq!(severities_of("META_107", &watcher.run(45)), ["firing warning"]);
+    // The consumer's leader now counts only the messages that s1 has.
+    watcher.cluster.change(1, "S", "/consumer_detail/0/num_pending", 950);
+    let verdicts = [1, 2, 3].map(|server| watcher.ok_to_stop(&stop(server)).0);
+    assert_eq!(verdicts, [Safety::Safe, Safety::Unsafe, Safety::Unsafe]);
+    let ignoring = StopRequest { ignore: vec!["APP/S".to_owned()], ..stop(2) };
+    assert_eq!(watcher.ok_to_stop(&ignoring).0, Safety::Safe);
+}

@@ -1,0 +1,91 @@
+//! Tests for streams that stop while their servers keep running.
+
+use super::*;
+
+const STREAMS: [(&str, &[u8]); 2] = [("R1", &[3]), ("R3", &[1, 2, 3])];
+
+fn after_account_lost_jetstream() -> (Watcher, Vec<Value>) {
+    let mut watcher = watching_files("2.15.4", &STREAMS);
+    watcher.cluster.without_account = [1, 2, 3].into();
+    let events = watcher.run(60);
+    (watcher, events)
+}
+
+#[test]
+fn account_that_loses_jetstream_pages_until_its_servers_restart() {
+    let (mut watcher, events) = after_account_lost_jetstream();
+    assert_eq!(severities_of("META_107", &events), ["firing critical"]);
+    assert!(json!(events).to_string().contains("explain account"), "{events:#?}");
+    assert_eq!(watcher.names(Availability::Unavailable), ["APP/R1", "APP/R3"]);
+    assert_eq!(watcher.ok_to_stop(&stop(1)).0, Safety::Unsafe);
+
+    // After another reload, the servers list the streams again, but don't run them.
+    watcher.cluster.without_account.clear();
+    assert!(!severities_of("META_107", &watcher.run(30)).concat().contains("resolved"));
+    watcher.cluster.restarts.extend([1, 2, 3]);
+    assert_eq!(severities_of("META_107", &watcher.run(30)).pop().unwrap(), "resolved critical");
+    assert_eq!(watcher.ok_to_stop(&stop(1)).0, Safety::Safe);
+}
+
+#[test]
+fn account_that_is_retired_keeps_no_page_open() {
+    let (mut watcher, _) = after_account_lost_jetstream();
+    watcher.cluster.health_error = "JetStream account \"AKEY\" could not be resolved";
+    let events = watcher.run(60);
+    assert_eq!(severities_of("META_107", &events), ["resolved critical"]);
+    assert_eq!(severities_of("META_109", &events), ["firing warning"]);
+    assert_eq!(watcher.ok_to_stop(&stop(1)).0, Safety::Safe);
+}
+
+#[test]
+fn account_that_deletes_its_streams_raises_nothing() {
+    for is_retired in [false, true] {
+        let mut watcher = watching_files("2.15.4", &STREAMS);
+        watcher.cluster.assets.clear();
+        watcher.cluster.without_account.extend((1..=3).filter(|_| is_retired));
+        assert_eq!(watcher.run(60), [] as [Value; 0]);
+        assert_eq!(watcher.ok_to_stop(&stop(1)).0, Safety::Safe);
+    }
+}
+
+#[test]
+fn stream_of_a_removed_server_is_reported_if_no_other_server_runs_it() {
+    let events_with_r1_on = |servers: &[u8], is_listed: bool| {
+        let mut watcher = watching_files("2.15.4", &[("R1", &[3])]);
+        watcher.cluster.size = 2;
+        watcher.cluster.assets.insert("R1".into(), servers.to_vec());
+        watcher.cluster.changes.extend((!is_listed).then(|| (1, "R1".to_owned(), "", Value::Null)));
+        let events = watcher.run(90);
+        ["META_107", "META_109"].map(|check| severities_of(check, &events).concat())
+    };
+    assert_eq!(events_with_r1_on(&[], false), ["", "firing warning"]);
+    assert_eq!(events_with_r1_on(&[1], false), ["firing critical", ""]);
+    assert_eq!(events_with_r1_on(&[1], true), ["", ""]);
+}
+
+#[test]
+fn stream_whose_followers_only_replay_their_log_pages() {
+    let events_with = |replaying: &[u8]| {
+        let mut watcher = watching_files("2.15.4", &STREAMS);
+        watcher.cluster.restarts.extend([2, 3]);
+        watcher.cluster.replaying.extend(replaying);
+        severities_of("META_107", &watcher.run(60))
+    };
+    assert_eq!(events_with(&[2, 3]), ["firing critical"]);
+    assert_eq!(events_with(&[3]), [""; 0]);
+}
+
+#[test]
+fn stream_that_fails_to_load_pages_only_if_it_is_unavailable() {
+    for (stream, severity) in [("R1", "firing critical"), ("R3", "firing warning")] {
+        let mut watcher = watching_files("2.15.4", &STREAMS);
+        watcher.cluster.restarts.push(3);
+        watcher.cluster.change(3, stream, "", Value::Null);
+        assert_eq!(severities_of("META_107", &watcher.run(20)), [""; 0]);
+        assert_eq!(severities_of("META_107", &watcher.run(30)), [severity]);
+        assert_eq!([1, 3].map(|it| watcher.ok_to_stop(&stop(it)).0), [Safety::Unsafe, Safety::Safe]);
+        // The page must outlast the stop for the repair.
+        watcher.cluster.dead.insert(3);
+        assert!(!severities_of("META_107", &watcher.run(20)).concat().contains("resolved"));
+    }
+}
