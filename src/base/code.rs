@@ -3,6 +3,7 @@
 pub(crate) const META_001: &str = "META_001";
 pub(crate) const META_002: &str = "META_002";
 pub(crate) const META_006: &str = "META_006";
+pub(crate) const META_007: &str = "META_007";
 pub(crate) const META_101: &str = "META_101";
 pub(crate) const META_103: &str = "META_103";
 pub(crate) const META_104: &str = "META_104";

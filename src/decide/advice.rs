@@ -11,6 +11,7 @@ mod group;
 mod meta_log;
 mod peer;
 mod probable_cause;
+mod removal;
 mod store;
 mod supercluster;
 
@@ -26,6 +27,7 @@ pub(crate) use meta_log::restart_warning;
 pub(crate) use meta_log::{may_all_be_disabled, note_without_a_group};
 pub use peer::{PeerCase, for_peer};
 pub(crate) use probable_cause::{AdviceContext, for_check_result};
+pub(crate) use removal::{keep_away, note_on_unlisted_minority, note_without_a_leader};
 
 /// One recommended step for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -54,6 +56,11 @@ impl Advice {
             self.command = Some(words.collect::<Vec<_>>().join(" "));
         }
         self
+    }
+
+    /// Whether this step warns against an action that destroys data, so that it must not be cut off.
+    pub(crate) fn is_warning(&self) -> bool {
+        self.is_restart_warning() || self.is_removal_warning()
     }
 
     /// Whether the command is `metawatch explain`, which prints the runbook.
@@ -100,14 +107,6 @@ fn restart(condition: &str) -> Advice {
         "{condition}, restart it at a quiet time, once all other servers have caught up. That empties its \
          R1 memory streams, so first read `metawatch explain restart`"
     ))
-}
-
-/// States the rule for a removed server, whether it is running, frozen, partitioned or down.
-fn keep_removed_server_away() -> Advice {
-    instruct(
-        "a removed server must not reach the others with its old store, or it deletes the only copy of its R1 \
-         streams. If a server was removed, follow `metawatch explain rejoin` before you touch it or its network",
-    )
 }
 
 /// Advises a step-down of the meta leader. The `nats` command refuses to run while two meta groups respond, so

@@ -32,6 +32,7 @@ mod meta_109;
 mod meta_110;
 mod meta_111;
 mod probable_cause;
+pub(crate) mod removal;
 mod returning;
 mod server_002;
 mod server_008;

@@ -28,6 +28,7 @@ mod observation;
 mod opinions;
 mod peer;
 mod remarks;
+mod removals;
 mod reply_index;
 mod restarts;
 mod settled;
@@ -61,7 +62,7 @@ pub(crate) use trackers::ROUTE_TIMEOUT_MIN;
 pub(crate) use types::label;
 pub use types::{
     Answer, Authority, ClusterView, Contact, EpochFacts, GroupView, LeaderChange, Opinion, Part, PeerView,
-    Removed, Route, ServerView, Shrunk, Symptoms, UnagreedRemoval,
+    Removed, RemovedPeer, Route, ServerView, Symptoms, UnagreedRemoval,
 };
 
 /// At most this many missing servers and bad replies are listed.

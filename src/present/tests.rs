@@ -3,6 +3,7 @@
 mod caution;
 mod disabled_jetstream;
 mod long_names;
+mod removal;
 mod supercluster;
 mod watcher_explanations;
 

@@ -151,7 +151,8 @@ async fn optional_checks_fire_only_when_enabled() {
     watch.expect_peer(&follower, State::Firing).await;
     cluster.peer_remove(&follower).await.unwrap();
     let smaller = expect(&mut watch, "META_007", State::Firing).await.event;
-    assert_eq!(smaller.summary, "c1: meta group default has 2 peers, down from 3.");
+    let caution = "Don't start or reconnect it with its old store";
+    assert_eq!(smaller.summary, format!("c1: {follower} was removed from the meta group. {caution}."));
     let because = smaller.cause.unwrap().because;
     assert_eq!(because, [format!("{follower} was removed while it was down")]);
     watch.stop().await;

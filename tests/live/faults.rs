@@ -182,13 +182,15 @@ async fn peer_missing_after_cluster_restart_fires_alert() {
 }
 
 #[tokio::test]
-async fn removing_running_peer_fires_no_alert() {
+async fn removing_running_peer_fires_only_the_removal_warning() {
     let (cluster, watch) = watched(Layout::cluster(3)).await;
     let follower = cluster.follower("").await.unwrap();
     cluster.peer_remove(&follower).await.unwrap();
     tokio::time::sleep(Duration::from_secs(5)).await;
     let seen = watch.stop().await;
-    assert!(fired(&seen).is_empty(), "{seen:#?}");
+    let fired: Vec<_> =
+        fired(&seen).iter().map(|it| (it.event.check.as_str(), it.event.severity.as_str())).collect();
+    assert_eq!(fired, [("META_007", "warning")], "{seen:#?}");
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Advice for a peer or group that works but needs attention, for example because its storage is filling up.
 
-use super::{Advice, instruct, keep_removed_server_away, raft, restart, run, step_down};
+use super::{Advice, instruct, raft, restart, run, step_down};
 use crate::base::name::printable;
 use crate::decide::check::CauseKind;
 
@@ -34,10 +34,9 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
             ),
             instruct("if you really need that many, raise --max-assets"),
         ],
-        CauseKind::SizeDecreased => vec![
-            instruct("if the removal was planned, no action is needed. This alert resolves by itself"),
-            keep_removed_server_away(),
-        ],
+        CauseKind::SizeDecreased => vec![instruct(
+            "if the removal was planned, nothing else is needed. This alert resolves by itself",
+        )],
         CauseKind::PendingHigh => vec![
             instruct(
                 "look for clients that request stream or consumer info constantly, or create and delete \

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::condition::for_condition;
 use super::meta_log::warn_first;
+use super::removal::before_network_repair;
 use super::{Advice, instruct, list, raft, run, run_metawatch};
 use crate::base::name::{Name, join_some};
 use crate::decide::check::CauseKind;
@@ -21,6 +22,8 @@ pub struct GroupCase<'a> {
     pub off: Vec<String>,
     /// The peers that went silent at the same time, which suggests a network partition.
     pub together: Vec<String>,
+    /// Whether the silent peers could have a quorum of their own, and so could have removed the others.
+    pub may_work_elsewhere: bool,
     /// The peers' responses to the follow-up `RAFTZ` request.
     pub diagnosis: &'a [Diagnosis],
 }
@@ -57,6 +60,10 @@ impl GroupCase<'_> {
 fn for_missing_peers(case: &GroupCase<'_>) -> Vec<Advice> {
     let how = if case.together.is_empty() {
         "JetStream recovers by itself once a quorum is running"
+    } else if case.may_work_elsewhere {
+        // The step about the partition says when it is safe to repair the network.
+        "Start them if they are down. They stopped responding at the same time, so this may be a network \
+         partition"
     } else {
         "Start them if they are down, or repair the network. They stopped responding at the same time, so \
          this may be a network partition"
@@ -78,33 +85,27 @@ pub(super) fn with_partition_step(group: &GroupView, mut steps: Vec<Advice>) -> 
     // partition between clusters only if several servers respond, because a single server is rarely a whole
     // cluster.
     let is_unknown = theirs.iter().any(|cluster| cluster.is_empty());
-    let (place, step) = match (theirs.is_disjoint(&ours), is_unknown) {
+    let is_disjoint = theirs.is_disjoint(&ours);
+    let step = match (is_disjoint, is_unknown) {
         (true, false) => {
             let them = if theirs.len() == 1 { "it" } else { "them" };
             let clusters = describe(theirs).unwrap_or_default();
-            (
-                0,
-                format!(
-                    "metawatch may be partitioned from {clusters}. Check the gateways or leaf node \
-                     connections to {them}, and run `metawatch check` there"
-                ),
+            format!(
+                "metawatch may be partitioned from {clusters}. Check the gateways or leaf node connections to \
+                 {them}, and run `metawatch check` there"
             )
         }
-        (true, true) if group.answering > 1 => (
-            0,
-            format!(
-                "this may be a network partition, so run `metawatch check` locally on {missing}. If they \
-                 are up, repair the routes, gateways or leaf node connections to them"
-            ),
+        (true, true) if group.answering > 1 => format!(
+            "this may be a network partition, so run `metawatch check` locally on {missing}. If they are up, \
+             check the routes, gateways or leaf node connections to them"
         ),
-        (true, true) | (false, _) => (
-            steps.len().min(1),
-            format!(
-                "run `metawatch check` locally on {missing}. If they are up, this is a network partition"
-            ),
-        ),
+        (true, true) | (false, _) => {
+            format!("run `metawatch check` locally on {missing}. If they are up, this is a network partition")
+        }
     };
-    steps.insert(place, instruct(step));
+    let is_partition_likely = is_disjoint && (!is_unknown || group.answering > 1);
+    let place = if is_partition_likely { 0 } else { steps.len().min(1) };
+    steps.insert(place, instruct(format!("{step}. {}", before_network_repair(Some(group)))));
     steps
 }
 
@@ -186,7 +187,7 @@ fn for_outage(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
             // `nats server cluster rescue` would cause a split brain.
             let mut back = for_outage(CauseKind::TooFewMembers, case);
             back.retain(|advice| !advice.is_rescue());
-            check_own_routes().into_iter().chain(back).collect()
+            check_own_routes(None).into_iter().chain(back).collect()
         }
         CauseKind::LeaderAlone => for_a_lone_leader(),
         CauseKind::NoLeaderElected => without_a_leader(case),
@@ -279,11 +280,12 @@ pub fn for_disagreement() -> Vec<Advice> {
 }
 
 /// Returns the advice for a watcher whose own server has no routes.
-pub(super) fn check_own_routes() -> [Advice; 2] {
+pub(super) fn check_own_routes(group: Option<&GroupView>) -> [Advice; 2] {
+    let action = "run `metawatch check` against another server first, because the others may be working";
     [
-        instruct("run `metawatch check` against another server first, because the others may be working"),
+        instruct(format!("{action}. {}", before_network_repair(group))),
         instruct(
-            "if they are, read the log of the server that has no routes, and check its `routes`, cluster \
+            "to repair it, read the log of the server that has no routes, and check its `routes`, cluster \
              name, certificates and network",
         ),
     ]

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::group::{check_own_routes, with_copy_step, with_partition_step};
 use super::meta_log::{for_deleted_orphans, may_have_disabled_peers, warn_first};
+use super::removal::{self, keep_away};
 use super::store::{
     for_broken_assets, for_full_memory, for_incomplete_replicas, for_lost_messages, for_lost_streams,
     for_stuck_election, for_unassigned_replicas, keep_the_leader,
@@ -14,6 +15,7 @@ use super::{
 };
 use crate::base::code;
 use crate::base::name::{Name, join_some};
+use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, ProbableCause, Subject, Verdict};
 use crate::decide::diagnosis::Diagnosis;
@@ -36,14 +38,26 @@ pub(crate) struct AdviceContext<'a> {
 
 /// Returns what to do about a confirmed or suspected fault.
 pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec<Advice> {
+    if let Some(steps) = removal::for_removed_peer(check_result, context.group) {
+        return steps;
+    }
     let mut versions = context.group.peers.iter().filter_map(|peer| peer.load.as_ref());
-    let can_rescue = versions.all(|load| has_rescue(load.version.as_str()));
+    // META_007 can report a removal without a majority before the quorum counts as lost.
+    let can_rescue =
+        check_result.check != code::META_007 && versions.all(|load| has_rescue(load.version.as_str()));
     let mut steps = on_any_version(check_result, context);
     steps.retain(|step| can_rescue || !step.is_rescue());
     if check_result.has_write_errors {
         steps = with_copy_step(context.group, steps);
     }
     let is_group_down = check_result.peer.is_none() && check_result.about() == Subject::Membership;
+    if let Some(warning) = removal::warning_for(check_result, context.group) {
+        steps.insert(0, warning);
+    } else if check_result.check == code::META_006 && check_result.cause() != Some(CauseKind::LeaderAlone) {
+        // Starting a removed server can look like the quickest way back to a quorum.
+        let place = steps.len().min(1);
+        steps.splice(place..place, keep_away(&RemovedNames::not_replaced(context.group)));
+    }
     // Steps about a partition may have been inserted above the warning.
     let needs_warning = steps.iter().any(Advice::is_restart_warning)
         || (is_group_down && may_have_disabled_peers(context.view, context.group));
@@ -111,7 +125,7 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::WatcherIsolated | ProbableCause::Plain(CauseKind::HiddenFromUs)
             if peer.is_some() && context.group.authority.is_none() =>
         {
-            check_own_routes().into()
+            check_own_routes(Some(context.group)).into()
         }
         ProbableCause::MajorityUnreachable | ProbableCause::Plain(CauseKind::TooFewMembers) => {
             with_partition_step(context.group, by_cause())
@@ -306,7 +320,7 @@ fn of_group(cause: CauseKind, context: AdviceContext<'_>) -> Vec<Advice> {
     let (off, missing) = missing.into_iter().partition(|name| is_off(view, group, name));
     let together: BTreeSet<String> = group.silenced_together().into_iter().map(PeerView::label).collect();
     let together = together.into_iter().collect();
-    let case = GroupCase { missing, off, together, diagnosis };
+    let case = GroupCase { missing, off, together, may_work_elsewhere: may_work_elsewhere(group), diagnosis };
     for_stuck_election(cause, group, &case).unwrap_or_else(|| for_group(cause, &case))
 }
 

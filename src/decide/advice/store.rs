@@ -1,6 +1,6 @@
 //! Advice on stores that are empty, broken or full.
 
-use super::{Advice, GroupCase, instruct, keep_removed_server_away, raft, run, run_metawatch};
+use super::{Advice, GroupCase, instruct, raft, run, run_metawatch};
 use crate::base::name::join_some;
 use crate::decide::check::CauseKind;
 use crate::decide::diagnosis::DiagnosisKind;
@@ -61,7 +61,6 @@ pub(super) fn for_incomplete_replicas() -> Vec<Advice> {
 pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
     vec![
         run_metawatch("list the streams that have fewer servers than replicas", "impact"),
-        keep_removed_server_away(),
         instruct(
             "if the cluster was shrunk on purpose, lower their replica count. Their consumers can lose \
              messages that way, so follow `metawatch explain scale-down`",
@@ -84,7 +83,6 @@ pub(super) fn keep_the_leader(name: &str) -> Advice {
 /// Returns the advice for streams whose messages are gone.
 pub(super) fn for_lost_messages() -> Vec<Advice> {
     vec![
-        keep_removed_server_away(),
         instruct(
             "tell the owners of these streams that new messages reuse the lost sequence numbers, so \
              consumers may skip them",

@@ -1,6 +1,12 @@
+use std::time::Duration;
+
 use super::*;
-use crate::decide::check::CauseKind;
+use crate::base::name::PeerId;
+use crate::base::rules::Rules;
+use crate::decide::check::{self, ASSETS_BROKEN, CauseKind, CheckResult, Finding, ProbableCause, Verdict};
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
+use crate::observe::asset_snapshot::fixture::FakeCluster;
+use crate::observe::view::{self, GroupView, History, Removed, RemovedPeer};
 
 fn case() -> PeerCase<'static> {
     let (name, id) = (Some("s3"), "3ahZoO2Q");
@@ -221,17 +227,55 @@ fn peers_going_silent_together_suggest_partition() {
     assert!(first.starts_with("bring back s2, s3") && first.contains("repair the network"), "{first}");
 }
 
-/// META_107 and META_109 need the warning too, because META_007 is optional. A warning against starting the
-/// server is not enough, because a partitioned server deletes its streams when it merely reconnects.
+/// Returns the advice for a fault that began an hour after the watcher started, or at once if `is_watched` is
+/// false. s3 was removed `minutes` before the fault.
+fn after_removal(cause: ProbableCause, minutes: Option<u64>, is_watched: bool) -> Vec<Advice> {
+    let mut history = History::default();
+    let epoch = FakeCluster::new(2, &[]).epoch(|number, now, timeout| history.plan(number, now, timeout));
+    let view = view::merge(&epoch, &mut history, &Rules::default());
+    let after = |minutes: u64| view.epoch.closed.plus(Duration::from_secs(60 * minutes));
+    let removed = minutes.map(|minutes| RemovedPeer {
+        id: PeerId::of_server("s3"),
+        name: Some("s3".into()),
+        at: after(60 - minutes),
+        size_before: 3,
+        state: Removed::Down,
+    });
+    let group = &GroupView { removed: Vec::from_iter(removed), ..view.groups[0].clone() };
+    let mut result = CheckResult::from(Finding::new(ASSETS_BROKEN, group, None, Verdict::Fault));
+    result.explain(cause, Vec::new());
+    result.problem.change(|problem| problem.since = Some(after(if is_watched { 60 } else { 0 })));
+    let impact = check::impact(group, &[]);
+    for_check_result(
+        &result,
+        AdviceContext { view: &view, group, findings: &[], impact, diagnosis: &[], losses: None },
+    )
+}
+
+/// A warning against starting the server is not enough, because a partitioned server deletes its streams when it
+/// merely reconnects.
 #[test]
 fn alerts_after_a_removal_lead_to_rejoin() {
-    let shrunk = for_group(CauseKind::SizeDecreased, &GroupCase::default());
-    let disabled = for_peer(CauseKind::JetstreamDisabled, &PeerCase { removed: true, ..case() });
-    for steps in [store::for_unassigned_replicas(), store::for_lost_messages(), shrunk, disabled] {
-        let position = |words| steps.iter().position(|step| step.action.contains(words));
-        let warning = position("metawatch explain rejoin").expect("a warning");
-        let rule = "a removed server must not reach the others with its old store";
-        assert_eq!(position(rule), Some(warning), "{steps:#?}");
-        assert!(position("add a server").is_none_or(|step| warning < step), "{steps:#?}");
+    let named = "s3 was removed from the meta group. Do not start or reconnect it with its old store";
+    let general = "A removed server must not reach the others with its old store";
+    for (cause, minutes, is_watched, expected) in [
+        (CauseKind::SizeDecreased.into(), Some(0), true, Some(named)),
+        (ProbableCause::ReplicasUnassigned, Some(50), true, Some(named)),
+        (ProbableCause::ReplicasUnassigned, None, false, Some(general)),
+        (ProbableCause::ReplicasUnassigned, None, true, None),
+        (ProbableCause::MessagesLost, Some(1), true, Some(named)),
+        (ProbableCause::MessagesLost, None, false, Some(general)),
+        (ProbableCause::MessagesLost, None, true, None),
+        (ProbableCause::MessagesLost, Some(50), true, None),
+        (ProbableCause::AssetsBroken, Some(1), true, Some(named)),
+        (ProbableCause::AssetsBroken, None, false, None),
+    ] {
+        let steps = after_removal(cause, minutes, is_watched);
+        assert_eq!(steps.iter().rposition(Advice::is_removal_warning), expected.map(|_| 0), "{steps:#?}");
+        assert!(expected.is_none_or(|words| steps[0].action.contains(words)), "{steps:#?}");
     }
+    let disabled = for_peer(CauseKind::JetstreamDisabled, &PeerCase { removed: true, ..case() });
+    let rule =
+        "a removed server must not reach the others with its old store. Follow `metawatch explain rejoin`";
+    assert!(disabled[0].action.contains(rule), "{disabled:#?}");
 }

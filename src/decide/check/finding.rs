@@ -84,7 +84,12 @@ pub enum Unit {
 }
 
 impl Finding {
-    pub(super) fn new(check: &Check, group: &GroupView, peer: Option<PeerId>, verdict: Verdict) -> Self {
+    pub(in crate::decide) fn new(
+        check: &Check,
+        group: &GroupView,
+        peer: Option<PeerId>,
+        verdict: Verdict,
+    ) -> Self {
         Self {
             check: check.code,
             group: group.key.clone(),

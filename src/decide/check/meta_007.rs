@@ -1,21 +1,24 @@
-//! META_007: a meta group has fewer peers than before. Someone removed them, on purpose or not. The group now
-//! tolerates fewer failures, unless the removed peers were dead anyway.
+//! META_007: a peer was removed from a meta group, on purpose or not. The removed server must not reach the others
+//! with its old store, and no other alert has to follow, so this check is on by default.
 //!
 //! Only the leader's complete peer lists count, and only removals that a quorum could have committed.
 //! ([`crate::view::UnagreedRemoval`] describes a list that has shrunk without a quorum.)
 
 use super::level::{fault, without_data};
+use super::removal::RemovedNames;
 use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
+use crate::base::code;
 use crate::base::name::join_some;
-use crate::observe::view::{GroupView, Removed};
+use crate::base::rules::CHANGE_SHOWN;
+use crate::observe::view::{GroupView, Removed, RemovedPeer};
 
 pub(super) const CHECK: Check = Check {
-    code: "META_007",
+    code: code::META_007,
     title: "NATS Meta Cluster Size Decreased",
     category: "Change",
     severity: Severity::Warning,
     event: "size_decreased",
-    usual: false,
+    usual: true,
     about: Subject::Condition,
     well: "{} has a stable size",
     run: super::findings_only,
@@ -32,21 +35,23 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         results.push(fault(result, CauseKind::RemovalNotAgreed, words, because).since(since));
         return;
     }
-    let Some(shrunk) = &group.shrunk else {
+    let is_recent = |peer: &&RemovedPeer| context.now.since(peer.at) <= CHANGE_SHOWN;
+    let recent: Vec<&RemovedPeer> = group.removed.iter().filter(is_recent).collect();
+    let Some(last) = recent.last() else {
         // To confirm that no peer was removed, we need a complete peer list and an earlier list to compare it
         // with.
         let is_known = group.had_list && group.authority.as_ref().is_some_and(|authority| authority.complete);
         results.extend(if is_known { Some(result) } else { without_data(check, group, None, context) });
         return;
     };
-    let size = group.size.map_or_else(|| "?".to_owned(), |size| size.to_string());
-    let words = format!("meta group {} has {size} peers, down from {}", group.key, shrunk.from);
-    let removed = shrunk.removed.iter().map(|(name, how)| match how {
-        Removed::Running => format!("{name} was removed while it was running"),
-        Removed::Reported => format!("{name} reports that it was removed while it was running"),
-        Removed::Down => format!("{name} was removed while it was down"),
+    let removed = recent.iter().map(|peer| match peer.state {
+        Removed::Running => format!("{} was removed while it was running", peer.label()),
+        Removed::Reported => format!("{} reports that it was removed while it was running", peer.label()),
+        Removed::Down => format!("{} was removed while it was down", peer.label()),
     });
+    let words = format!("{} from the meta group", RemovedNames::of(recent.iter().copied()).were_removed());
     let mut result = fault(result, CauseKind::SizeDecreased, words, removed.collect());
-    result.occurrence = Some(group.size.unwrap_or_default());
-    results.push(result.since(Some(shrunk.at)));
+    // Only another removal needs an event, not the expiry of an earlier one.
+    result.occurrence = Some(group.removed.len() as u64);
+    results.push(result.since(Some(last.at)));
 }

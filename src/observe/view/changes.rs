@@ -1,11 +1,11 @@
-//! Recent changes in a group: its leader, its size, and the requests that wait at the leader.
+//! Recent changes in a group: its leader, its new peers, and the requests that wait at the leader.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{Authority, GroupView, LeaderChange, PeerView, Removed, Shrunk, Streak};
+use super::{Authority, GroupView, LeaderChange, PeerView, Streak};
 use crate::base::name::{Name, PeerId};
-use crate::base::rules::{CHANGE_SHOWN, Rules};
+use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::EpochData;
 use crate::observe::wire::AdvisoryKind;
@@ -18,8 +18,6 @@ const ANNOUNCED_LATE_MAX: Duration = Duration::from_secs(10);
 const REPORTED_ELECTION_MAX_AGE: Duration = Duration::from_secs(10);
 /// At most this many leader-elected advisories are kept.
 const REPORTED_ELECTIONS_MAX: usize = 16;
-/// At most this many removed peers are listed.
-const REMOVED_MAX: usize = 16;
 /// At most this many of the peers that joined last are remembered.
 const JOINED_MAX: usize = 16;
 
@@ -35,7 +33,6 @@ pub(super) struct GroupChanges {
     reported: VecDeque<(Stamp, PeerId)>,
     /// When we last saw that there was no leader, or that a peer did not follow it.
     interrupted: Option<Stamp>,
-    shrunk: Option<Shrunk>,
     /// The peers that joined the group while we watched, and when.
     joined: VecDeque<(Stamp, PeerId)>,
     /// How long the leader's pending API requests have been above the threshold.
@@ -53,20 +50,6 @@ impl GroupChanges {
         self.joined.extend(new.map(|id| (now, id)));
         let surplus = self.joined.len().saturating_sub(JOINED_MAX);
         self.joined.drain(..surplus);
-    }
-
-    /// Records the peers that a quorum has removed. `from` is the group's previous size.
-    pub(super) fn record_removed(
-        &mut self,
-        removed: impl Iterator<Item = (String, Removed)>,
-        from: u64,
-        now: Stamp,
-    ) {
-        let lately = self.shrunk.take().filter(|shrunk| now.since(shrunk.at) <= CHANGE_SHOWN);
-        let first = Shrunk { at: now, from, removed: BTreeMap::new() };
-        let mut shrunk = Shrunk { at: now, ..lately.unwrap_or(first) };
-        shrunk.removed.extend(removed.take(REMOVED_MAX.saturating_sub(shrunk.removed.len())));
-        self.shrunk = Some(shrunk);
     }
 
     /// Updates the recent leader changes, membership changes and pending API requests, and adds them to the
@@ -90,9 +73,6 @@ impl GroupChanges {
         }
         let window = rules.limits.leader_window;
         self.leaders.retain(|change| now.since(change.at) <= window);
-        let is_back = |shrunk: &Shrunk| view.size.is_some_and(|size| size >= shrunk.from);
-        self.shrunk =
-            self.shrunk.take().filter(|shrunk| now.since(shrunk.at) <= CHANGE_SHOWN && !is_back(shrunk));
         match pending {
             Some(pending) if pending > rules.limits.pending => {
                 self.pending = Some(Streak::again(self.pending, epoch));
@@ -101,7 +81,6 @@ impl GroupChanges {
             None => {}
         }
         view.leader_changes = self.leaders.iter().cloned().collect();
-        view.shrunk = self.shrunk.clone();
         view.joined = self.joined.iter().copied().collect();
         view.pending = pending;
         view.pending_over = self.pending;

@@ -199,6 +199,7 @@ impl MergeContext<'_> {
         let rows = |id| (list.get(&id).copied(), members.get(&id).copied());
         view.peers = self.peers(&view, group, ids, rows, &opinions);
         self.finish(&mut view, group, &members);
+        view.removed = group.removals.update(&view);
         let pending = leader.and_then(|(_, meta)| meta.usage.pending.get());
         group.changes.finish(&mut view, pending, self.epoch, self.rules);
         let disputed = leader.filter(|(reply, _)| {

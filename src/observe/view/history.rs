@@ -18,6 +18,7 @@ use super::contact::LeaderTerm;
 use super::load::{RunHistory, StorageHistory};
 use super::mesh::RouteMesh;
 use super::meta_health::{HealthReport, MetaHealths};
+use super::removals::Removals;
 use super::restarts::Restarts;
 use super::stores::Stores;
 use super::total_outages::TotalOutages;
@@ -153,6 +154,7 @@ pub(super) struct GroupHistory {
     pub(super) online_before_gap: Option<(BTreeSet<PeerId>, Stamp)>,
     pub(super) peers: BTreeMap<PeerId, PeerHistory>,
     pub(super) changes: GroupChanges,
+    pub(super) removals: Removals,
     pub(super) restarts: Restarts,
     pub(super) mesh: RouteMesh,
     pub(super) unheard_peers: UnheardPeers,

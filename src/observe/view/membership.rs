@@ -16,9 +16,10 @@ use super::history::{CLUSTERS_MAX, GroupHistory, History, PeerHistory};
 use super::leader::PeerReplies;
 use super::opinions::Opinions;
 use super::reply_index::ReplyIndex;
-use super::{Answer, Authority, PeerView, Removed, Streak, UnagreedRemoval, label};
+use super::{Answer, Authority, PeerView, Removed, RemovedPeer, Streak, UnagreedRemoval};
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::{HEARD_LATELY, STANDING_EPOCHS_MIN};
+use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, ServerKey};
 use crate::observe::wire::{AdvisoryKind, Meta, Reply, Row, decides_alone};
 
@@ -125,8 +126,8 @@ impl MembershipEvidence<'_> {
         }
         if is_smaller {
             let from = group.size.unwrap_or(group.members.len() as u64);
-            let removed = lacks.iter().map(|id| as_removed(*id, group.peers.get(id)));
-            group.changes.record_removed(removed, from, self.epoch.closed);
+            let removed = |id: &PeerId| as_removed(*id, group.peers.get(id), from, self.epoch.closed);
+            group.removals.add(lacks.iter().map(removed));
         }
         // After a watcher restart, only peers with open alerts are known, and the others must not count as
         // new.
@@ -267,14 +268,13 @@ impl MembershipEvidence<'_> {
     }
 }
 
-/// Returns the name of a removed peer, and its state at the time.
-fn as_removed(id: PeerId, peer: Option<&PeerHistory>) -> (String, Removed) {
+fn as_removed(id: PeerId, peer: Option<&PeerHistory>, size_before: u64, at: Stamp) -> RemovedPeer {
     let state = match peer.map(|peer| &peer.trackers) {
         Some(trackers) if trackers.peer_list.said_removed() => Removed::Reported,
         Some(trackers) if !trackers.flag.is_set() && trackers.silence.streak().is_none() => Removed::Running,
         Some(_) | None => Removed::Down,
     };
-    (label(peer.and_then(|peer| peer.name.as_ref()), id), state)
+    RemovedPeer { id, name: peer.and_then(|peer| peer.name.clone()), at, size_before, state }
 }
 
 /// Returns the reported `quorum_needed` if it is valid for this size, and otherwise a majority.

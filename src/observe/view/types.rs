@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::{Load, Streak, TermLength};
 use crate::base::name::{Name, PeerId, ShortNames, printable};
 use crate::base::rare::{Rare, StaticDefault};
@@ -223,8 +225,9 @@ pub struct GroupView {
     pub had_list: bool,
     /// The leader changes within the configured time window.
     pub leader_changes: Vec<LeaderChange>,
-    /// Set if the group has fewer peers than some time ago.
-    pub shrunk: Option<Shrunk>,
+    /// The peers that were removed while a watcher was watching and have not rejoined, oldest first. Only the
+    /// latest ones are kept.
+    pub removed: Vec<RemovedPeer>,
     /// The peers that joined while we watched, and when. Only the latest ones are kept.
     pub joined: Vec<(Stamp, PeerId)>,
     /// How many API requests wait at the leader.
@@ -244,6 +247,11 @@ impl GroupView {
     /// Returns the peer with this ID.
     pub fn peer(&self, id: PeerId) -> Option<&PeerView> {
         self.peers.binary_search_by_key(&id, |peer| peer.id).ok().map(|index| &self.peers[index])
+    }
+
+    /// Returns the removal of this peer, unless it has rejoined.
+    pub(crate) fn removal_of(&self, id: PeerId) -> Option<&RemovedPeer> {
+        self.removed.iter().find(|peer| peer.id == id)
     }
 
     /// Returns the name of a peer to show to people, even if the group no longer has it.
@@ -319,25 +327,38 @@ pub struct LeaderChange {
     pub reported: bool,
 }
 
-/// A decrease in the group's size that a quorum has committed.
+/// A peer whose removal a quorum has committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shrunk {
-    /// When the last peer was removed, as we saw it.
+pub struct RemovedPeer {
+    /// The peer's ID.
+    pub id: PeerId,
+    /// The peer's name, if any server ever reported it.
+    pub name: Option<Name>,
+    /// When we saw the removal.
     pub at: Stamp,
     /// The size of the group before the removal.
-    pub from: u64,
-    /// The removed peers by name, and their state. Only the first ones are listed.
-    pub removed: BTreeMap<String, Removed>,
+    pub size_before: u64,
+    /// The peer's state at the time.
+    pub state: Removed,
+}
+
+impl RemovedPeer {
+    /// Returns the name to show to people: the server's name, or `peer <id>` if that is unknown.
+    pub fn label(&self) -> String {
+        label(self.name.as_ref(), self.id)
+    }
 }
 
 /// The state of a peer when it was removed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Removed {
     /// The peer was responding normally until its removal.
     Running,
     /// The peer reported its own removal.
     Reported,
     /// The peer did not respond.
+    #[serde(other)]
     Down,
 }
 

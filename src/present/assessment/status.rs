@@ -65,9 +65,11 @@ impl Status {
     }
 
     /// Returns the status to display for an event. A resolution is UNKNOWN rather than OK if no server
-    /// reports the affected peer or group any more, or if the alert was evicted to make room for another.
+    /// reports the affected peer or group any more, or if the alert was evicted to make room for another. A removal is
+    /// a WARNING, so that it doesn't look like a recovery.
     pub(crate) fn of_event(reason: Reason, state: State, severity: Severity) -> Self {
         let is_lapsed = state == State::Resolved && matches!(reason, Reason::Forgotten | Reason::Displaced);
-        if is_lapsed { Self::Unknown } else { Self::of_incident(state, severity) }
+        let least = if reason == Reason::Removed { Self::Warning } else { Self::Ok };
+        if is_lapsed { Self::Unknown } else { Self::of_incident(state, severity).max(least) }
     }
 }

@@ -268,7 +268,7 @@
   const periods = record => record.periods.map((period, place) => {
     const next = record.periods[place + 1];
     const own = period.summary === undefined ? {} : { cause: undefined, impact: undefined };
-    return { ...record, ...own, ended: undefined, ...period, ...(next && { end_unknown: true, updated: next.since }) };
+    return { ...record, ...own, ended: undefined, ...period, ...(next && { end_unknown: true, updated: next.since, reason: undefined }) };
   });
   // One whose end nobody saw is drawn up to the last event.
   const end = record => (record.ended || record.end_unknown ? Date.parse(record.ended || record.updated) : now());
@@ -294,7 +294,8 @@
       el('div', { class: 'axis' }, el('span', {}, date(now() - span)), el('span', {}, 'now')));
   };
   const past = record => {
-    const verb = record.check === 'META_109' ? 'reported for' : 'lasted';
+    const verb = ['META_007', 'META_109'].includes(record.check) ? 'reported for'
+      : record.reason === 'removed' ? 'removed from the meta group after' : 'lasted';
     const lasted = record.ended ? `${verb} ${ago(end(record) - Date.parse(record.since))}` : 'resolution not seen';
     const harm = record.impact ? harms(record.impact).filter(([, count]) => count > 0) : [];
     const facts = [record.check, status.counts.groups > 1 && `group ${record.group}`, record.cause && causeText(record.cause),
@@ -326,7 +327,7 @@
   const recent = () => {
     if (!status.recent.length) return [];
     const line = one => {
-      const over = one.state === 'resolved';
+      const over = one.state === 'resolved' && one.reason !== 'removed';
       const lost = one.reason === 'forgotten' || one.reason === 'displaced';
       const word = over ? (lost ? 'UNKNOWN' : 'OK') : one.state === 'firing' && one.severity === 'critical' ? 'CRITICAL' : 'WARNING';
       const at = new Date(Date.parse(one.at));

@@ -6,6 +6,7 @@
 use super::{CheckReport, FindingReport, PeerNumbers, PeerReport, Status, summary};
 use crate::base::code;
 use crate::base::rules::{Basis, Limits, Rules};
+use crate::decide::advice::Advice;
 use crate::decide::alert::{Alert, State};
 use crate::decide::check::{self, Subject, Verdict};
 use crate::decide::open_alert::{AlertExplanation, OpenAlert};
@@ -104,8 +105,15 @@ pub(in crate::present) fn finding(
     let own = group.and_then(|group| {
         Some(FindingReport::new(group.assessed_findings().find(is_same)?, group, group.impact(), assessment))
     });
+    // Only the watcher knows whether a server was removed, and which.
+    let is_about_removal = |own: &FindingReport| {
+        let theirs = &alert.explanation.advice;
+        !theirs.is_empty() && own.advice.iter().chain(theirs).any(Advice::is_removal_warning)
+    };
     let is_settled = |own: &FindingReport| {
-        own.status() >= Status::of_incident(alert.state, alert.severity)
+        let status = Status::of_incident(alert.state, alert.severity);
+        own.status() > status
+            || (own.status() == status && !(check.about == Subject::Condition && is_about_removal(own)))
             || (own.measure.is_some() && rules.limits != Limits::default())
     };
     // Ignore the watcher's warning if our own poll shows that the peer or group is back. Other warnings are

@@ -12,6 +12,7 @@ use crate::decide::check::{Cause, CauseKind, Severity};
 use crate::decide::diagnosis::Replies;
 use crate::decide::open_alert::OpenAlert;
 use crate::observe::epoch::{Epoch, EpochInput};
+use crate::observe::view::HistoryTimes;
 use crate::pipeline::{EpochResult, Pipeline};
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
@@ -19,6 +20,7 @@ use crate::present::report::selection::ChosenGroups;
 use crate::present::report::style::{Style, folded};
 use crate::present::report::{CheckReport, Report, open_alerts, text};
 use crate::present::table::{self, Shown};
+use crate::publish::event::AlertEvent;
 use crate::simulation::player::{BEGIN_NS, Script};
 use crate::support::{pipeline, pipeline_with};
 
@@ -27,11 +29,12 @@ pub(super) struct Observer {
     pub(super) pipeline: Pipeline,
     epochs: u64,
     last: Option<EpochResult>,
+    pub(super) events: Vec<AlertEvent>,
 }
 
 impl Observer {
     fn new() -> Self {
-        Self { pipeline: pipeline(Duration::from_secs(1)), epochs: 0, last: None }
+        Self { pipeline: pipeline(Duration::from_secs(1)), epochs: 0, last: None, events: Vec::new() }
     }
 
     fn poll(&mut self, script: &Script, now: Stamp) {
@@ -49,7 +52,8 @@ impl Observer {
             epoch.receive(now, EpochInput::Statsz { epoch: self.epochs, payload: reply.as_bytes() });
         }
         let ended = epoch.ended(now.plus(Duration::from_secs(60))).unwrap();
-        self.last = Some(self.pipeline.run_epoch(&epoch.close(now, ended)));
+        let result = self.last.insert(self.pipeline.run_epoch(&epoch.close(now, ended)));
+        self.events.extend(result.step.events.iter().map(|outgoing| outgoing.event.clone()));
     }
 
     pub(super) fn assessment(&self) -> Assessment<'_> {
@@ -76,7 +80,7 @@ impl Observer {
         json!([report.status, report.summary, worst.summary, worst.cause, worst.advice, peers])
     }
 
-    fn title(&self) -> String {
+    pub(super) fn title(&self) -> String {
         super::status(&self.pipeline, &self.assessment(), &ChosenGroups::default()).summary
     }
 }
@@ -102,11 +106,31 @@ impl System {
         let mut script = Script::default();
         assert!(script.header(header));
         let mut system = Self { script, watcher: Observer::new(), now: Stamp::new(0, BEGIN_NS) };
-        for (seconds, clauses) in [(3, "all well")].iter().chain(lines) {
-            clauses.split("; ").for_each(|clause| system.script.apply(clause).unwrap());
-            (0..*seconds).for_each(|_| system.poll());
-        }
+        system.play(&[(3, "all well")]);
+        system.play(lines);
         system
+    }
+
+    pub(super) fn play(&mut self, lines: &[(u32, &str)]) {
+        for (seconds, clauses) in lines {
+            clauses.split("; ").for_each(|clause| self.script.apply(clause).unwrap());
+            (0..*seconds).for_each(|_| self.poll());
+        }
+    }
+
+    /// Replaces the watcher with one that has its alerts, and its history as in a takeover or else its saved
+    /// server IDs as after a restart.
+    pub(super) fn replace_watcher(&mut self, is_takeover: bool) {
+        let (mut old, now) = (std::mem::replace(&mut self.watcher, Observer::new()).pipeline, self.now);
+        let new = &mut self.watcher.pipeline;
+        if is_takeover {
+            let history = serde_json::from_value(json!(old.saved_history(now))).unwrap();
+            new.inherit(history, HistoryTimes { received: now, confirmed: now, now });
+        } else {
+            let runs = serde_json::from_value(json!(old.history().save_runs(true, now))).unwrap();
+            new.history().restore_runs(runs, now);
+        }
+        new.adopt(old.replicated_state([].iter()), now);
     }
 
     fn poll(&mut self) {

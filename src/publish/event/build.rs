@@ -10,12 +10,14 @@ use super::{
     AlertEvent, Details, EVENT_TYPE, EventEpoch, EventGroup, EventPeer, Evidence, LIST_MAX, Monitor,
     NOTES_MAX, Outgoing, explain_command, summary,
 };
+use crate::base::code;
 use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, AdviceContext, Caution};
 use crate::decide::alert::{Alert, Reason, Transition};
 use crate::decide::catch_up::CatchUpState;
 use crate::decide::check::clusters;
+use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, CauseKind, Check, CheckResult, Finding, Impact};
 use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, carries_impact};
@@ -85,6 +87,9 @@ pub(crate) fn build(
         event_text(transition, result, check, group, PeerCounts::new(group, impact, context.findings), now)
     };
     words.caution = reported.and_then(|result| Caution::of(result, advice_context));
+    let removal = advice::keep_away(&words.removed).filter(|_| transition.reason == Reason::Removed);
+    let advice =
+        reported.map_or_else(|| Vec::from_iter(removal), |it| advice::for_check_result(it, advice_context));
     let summary = summarize(transition, words, &Labels::new(system_name, group, peer, result), &mut details);
     let condition = check.about == check::Subject::Condition;
     let mut event = AlertEvent {
@@ -110,7 +115,7 @@ pub(crate) fn build(
         measure: result.and_then(|result| result.measure),
         cause: reported.and_then(|result| result.problem.cause.clone()),
         diagnosis: alert.diagnosis.clone(),
-        advice: reported.map(|result| advice::for_check_result(result, advice_context)).unwrap_or_default(),
+        advice,
         notes: context.view.remarks().take(NOTES_MAX).cloned().collect(),
         left_out: left_out(group, peer, context.view),
         epoch: event_epoch(&context.view.epoch, context.monitor),
@@ -169,19 +174,34 @@ fn event_text(
         }
         None => format!("meta group {}", group.key),
     };
-    summary::of_unconfirmed_resolution(*reason, &subject).unwrap_or_else(|| match alert.identity.peer {
+    if let Some(text) = summary::of_unconfirmed_resolution(*reason, &subject) {
+        return text;
+    }
+    let text = match alert.identity.peer {
         _ if check.about == check::Subject::Condition => {
             summary::of_condition(alert, *reason, result, check, &subject, now)
         }
         Some(_) => summary::of_peer(alert, *reason, result, &subject, group, counts, now),
         None => summary::of_group(alert, *reason, result, check, group, counts, now),
-    })
+    };
+    match result {
+        Some(result) if alert.is_open() => text.with_removals(result, group),
+        // A group without a leader loses a peer only by merging into another group, which is harmless.
+        _ if *reason == Reason::Removed && group.authority.is_some() => {
+            text.warning_of(RemovedNames::one(subject))
+        }
+        _ if !alert.is_open() && check.code == code::META_007 => {
+            let removed = RemovedNames::since(alert.since, group);
+            if removed.is_empty() { text } else { summary::of_lasting_removal(removed) }
+        }
+        _ => text,
+    }
 }
 
 /// Returns the one-line summary, and stores the full description in `details`.
 fn summarize(
     Transition { alert, .. }: &Transition,
-    EventText { mut headline, brief_headlines, peers, mut description, caution }: EventText,
+    EventText { mut headline, brief_headlines, peers, mut description, caution, removed }: EventText,
     labels: &Labels,
     details: &mut Details,
 ) -> String {
@@ -211,17 +231,18 @@ fn summarize(
         }
     }
     details.description = Some(description);
+    let gone = removed.names().filter(|name| !labels.group_peers.contains(name));
     SummaryParts {
         system: &labels.system,
         headline: &printable(&headline),
         brief_headlines: &Vec::from_iter(brief_headlines.iter().map(|it| printable(it).into_owned())),
         server: labels.server.as_deref(),
-        group_peers: &labels.group_peers,
+        group_peers: &Vec::from_iter(labels.group_peers.iter().chain(gone).cloned()),
         places: &labels.places,
         impact,
         impact_kind: kind,
         peers: peers.as_deref(),
-        caution,
+        caution: caution.map(|caution| [caution.text(); 2]).or(removed.caution()),
     }
     .line()
 }

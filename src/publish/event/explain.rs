@@ -22,7 +22,7 @@ pub(crate) fn explain_check_result(result: &CheckResult, context: AdviceContext<
     let headline = match (result.verdict, name) {
         (Verdict::Fault | Verdict::Suspect, name) if check.about == check::Subject::Condition => {
             let subject = name.unwrap_or_else(|| format!("meta group {}", group.key));
-            summary::condition(check, &subject, Some(result))
+            summary::with_removals(summary::condition(check, &subject, Some(result)), result, group)
         }
         (Verdict::Fault, Some(name)) => check::offline(&name, Some(result)),
         (Verdict::Suspect, Some(name)) => summary::suspected(&name, Some(result)),

@@ -10,6 +10,7 @@ use crate::decide::advice::Caution;
 use crate::decide::alert::{Alert, Reason, State};
 use crate::decide::check::attribution::Attribution;
 use crate::decide::check::clusters;
+use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::{absentees, may_work_elsewhere, missing_peers, our_side};
 use crate::decide::check::{
     self, CauseKind, Check, CheckResult, Finding, Grounds, Impact, ProbableCause, Site, Verdict, Witness,
@@ -36,11 +37,33 @@ pub(super) struct EventText {
     /// The long form of the headline and the peer count.
     pub(super) description: String,
     pub(super) caution: Option<Caution>,
+    /// The removed servers that the headline names.
+    pub(super) removed: RemovedNames,
 }
 
 impl EventText {
     fn plain(headline: String) -> Self {
         Self { description: headline.clone(), headline, ..Self::default() }
+    }
+
+    /// Adds the warning about removed servers to the text of an event that already names them.
+    pub(super) fn warning_of(mut self, removed: RemovedNames) -> Self {
+        if let Some([caution, _]) = removed.caution() {
+            self.brief_headlines.push(removed.were_removed());
+            self.description += &format!(". {caution}");
+        }
+        Self { removed, ..self }
+    }
+
+    /// Adds the removals that may be the reason for a fault, with the warning about them.
+    pub(super) fn with_removals(mut self, result: &CheckResult, group: &GroupView) -> Self {
+        let removed = RemovedNames::behind(result, group);
+        if !removed.is_empty() && result.cause() != Some(CauseKind::SizeDecreased) {
+            let sentence = format!(". {}", removed.were_removed());
+            self.headline += &sentence;
+            self.description += &sentence;
+        }
+        self.warning_of(removed)
     }
 
     fn with_peers(headline: String, in_full: &str, group: &GroupView, counts: PeerCounts) -> Self {
@@ -88,6 +111,16 @@ pub(super) fn of_retirement(alert: &Alert) -> EventText {
         headline,
         ..EventText::default()
     }
+}
+
+/// Returns the text for a META_007 alert that expires, which must not read as if the servers were back.
+pub(super) fn of_lasting_removal(removed: RemovedNames) -> EventText {
+    EventText::plain(removed.are_still_removed()).warning_of(removed)
+}
+
+/// Returns a fault's headline with the removals that may be its reason, for a report.
+pub(super) fn with_removals(headline: String, result: &CheckResult, group: &GroupView) -> String {
+    EventText::plain(headline).with_removals(result, group).description
 }
 
 /// Whether the peer has restarted since its alert began. If so, it was really down, even if the alert never
@@ -195,7 +228,7 @@ pub(super) fn of_group(
             peers: peers_responding(group).filter(|_| absentees.is_none()),
             headline: absentees.map_or(headline.to_owned(), |absentees| format!("{headline}. {absentees}")),
             description,
-            caution: None,
+            ..EventText::default()
         };
     }
     let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));

@@ -7,7 +7,7 @@ use super::{AlertEvent, Details, EVENT_BYTES_MAX, Extended, Outgoing};
 use crate::decide::advice::Advice;
 
 /// Removes entries from the longest list until the event has at most [`EVENT_BYTES_MAX`] bytes or all lists
-/// are empty. The state, the names, the numbers, the summary and a warning against restarting stay complete.
+/// are empty. The state, the names, the numbers, the summary and a warning against data loss stay complete.
 pub(super) fn fit(event: &mut AlertEvent) {
     truncate_to(event, &mut Details::default(), EVENT_BYTES_MAX);
 }
@@ -125,7 +125,7 @@ fn drop_entry(event: &mut AlertEvent) -> Option<&'static str> {
         None => (&mut none, &mut BTreeMap::new()),
     };
     let because = event.cause.as_mut().map_or(&mut nothing, |cause| &mut cause.because);
-    let is_only_warning = event.advice.iter().all(Advice::is_restart_warning);
+    let is_only_warning = event.advice.len() == 1 && event.advice.iter().all(Advice::is_warning);
     let advice = if is_only_warning { &mut Vec::new() } else { &mut event.advice };
     // Ordered from most to least important, because `max_by_key` picks the last of equally long lists.
     let mut lists: [(&'static str, &mut dyn TruncatableField); 8] = [

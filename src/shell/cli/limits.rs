@@ -167,6 +167,7 @@ mod tests {
             "META_002",
             "META_004",
             "META_006",
+            "META_007",
             "META_101",
             "META_103",
             "META_104",

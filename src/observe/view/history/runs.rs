@@ -18,6 +18,7 @@ use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, ServerKey};
 use crate::observe::view::ages::{HistoryTimes, TrackerFields};
 use crate::observe::view::mesh::MESH_MAX;
+use crate::observe::view::removals::SavedRemovals;
 use crate::observe::view::restarts::{LOOP_WINDOW, Restarts};
 use crate::observe::view::stores::PeerStore;
 use crate::observe::view::total_outages::{SavedGroupState, SavedTotalOutage};
@@ -53,6 +54,8 @@ pub(super) struct GroupRuns {
     leader: Option<PeerId>,
     members: BTreeMap<PeerId, PeerStore>,
     restarts: TrackerFields,
+    #[serde(default, skip_serializing_if = "SavedRemovals::is_empty")]
+    removed: SavedRemovals,
     /// The group's saved peers, for [`History::restore_missing_groups`]. Releases up to 0.5.0 neither write
     /// nor read this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -89,6 +92,7 @@ impl SavedRuns {
         let same = |(one, other): (&GroupRuns, &GroupRuns)| {
             one.leader == other.leader
                 && one.membership.is_some() == other.membership.is_some()
+                && one.removed.equals_ignoring_ages(&other.removed)
                 && one.total_outage.facts() == other.total_outage.facts()
                 && Restarts::stops(&one.restarts) == Restarts::stops(&other.restarts)
                 && Restarts::silent_runs(&one.restarts) == Restarts::silent_runs(&other.restarts)
@@ -117,6 +121,7 @@ impl History {
                     leader: group.changes.last_leader(),
                     members,
                     restarts: group.restarts.save(now),
+                    removed: group.removals.save(now),
                     membership: (!self.has_namesake(group)).then(|| SavedGroup::of(key, group, self, now)),
                     total_outage: self.total_outages.save(key, now),
                 },
@@ -263,6 +268,7 @@ impl History {
             return;
         };
         group.restarts.add(Restarts::restore(&runs.restarts, times), times.now);
+        group.removals.restore(runs.removed, times);
         for (peer, member) in runs.members.iter().filter(|_| counts_crashes) {
             group.restarts.expect_run(
                 *peer,

@@ -20,6 +20,7 @@ use crate::observe::epoch::{REPLIES_MAX, ServerKey};
 use crate::observe::view::ages::{HistoryTimes, TrackerFields};
 use crate::observe::view::contact::TermStart;
 use crate::observe::view::load::RunHistory;
+use crate::observe::view::removals::SavedRemovals;
 use crate::observe::view::restarts::Restarts;
 use crate::observe::view::{Streak, UnagreedRemoval};
 use crate::observe::wire::Server;
@@ -85,6 +86,8 @@ pub(super) struct SavedGroup {
     /// peers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unagreed: Option<(u64, u64, BTreeSet<PeerId>)>,
+    #[serde(default, skip_serializing_if = "SavedRemovals::is_empty")]
+    removed: SavedRemovals,
     #[serde(flatten)]
     restarts: TrackerFields,
     peers: Vec<SavedPeer>,
@@ -190,6 +193,7 @@ impl SavedGroup {
             (group.listed, group.size, group.rescue, group.leader, is_unheard, group.peers.len())
         };
         of(self) == of(other)
+            && self.removed.equals_ignoring_ages(&other.removed)
             && self.unagreed.as_ref().map(|held| &held.2) == other.unagreed.as_ref().map(|held| &held.2)
             && (&self.key, &self.domain, &self.clusters) == (&other.key, &other.domain, &other.clusters)
             && self.peers.iter().zip(&other.peers).all(|(one, other)| one.equals_ignoring_ages(other))
@@ -217,6 +221,7 @@ impl SavedGroup {
                 .map(|term| (age(term.after), age(term.seen))),
             unheard_ms: group.last_heard.filter(is_old).map(age),
             unagreed: unagreed.map(|held| (age(held.streak.since), held.reported, held.lacks.clone())),
+            removed: group.removals.save(now),
             restarts: group.restarts.save(now),
             peers: shown.map(|(id, peer)| SavedPeer::of(*id, peer, group, history, now)).collect(),
         }
@@ -245,6 +250,8 @@ impl SavedGroup {
         if let Some(known) = known {
             restarts.add(known.restarts.clone(), at.now);
         }
+        let mut removals = known.map(|known| known.removals.clone()).unwrap_or_default();
+        removals.restore(self.removed, at);
         let heard = self.unheard_ms.map_or(at.confirmed, |age| at.ago(age));
         let mut group = GroupHistory {
             domain: self.domain,
@@ -264,6 +271,7 @@ impl SavedGroup {
                 let streak = Streak { since: at.ago(age), until: at.confirmed, epochs: 1 };
                 UnagreedRemoval { streak, reported, lacks }
             }),
+            removals,
             restarts,
             first_heard: Some(heard),
             last_heard: Some(heard),
