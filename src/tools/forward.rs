@@ -520,6 +520,7 @@ impl Forward {
     /// Removes a resolved incident from the open alerts.
     fn close(&mut self, resolution: Notification, now: Stamp) {
         let was_page = self.is_page(&resolution.incident);
+        self.annotate_removal(&resolution);
         self.remove_incident(&resolution.incident, now);
         if resolution.identity.is_quorum()
             && was_page

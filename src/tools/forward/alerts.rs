@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::identity::AlertIdentity;
+use super::message::is_removal;
 use super::notification::{Annotations, Notification, parse_time_or_now};
 use super::receiver::{Receiver, ReceiverBacklog};
 use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident};
@@ -125,6 +126,17 @@ impl Forward {
         let Some(incident) = least.map(|(incident, _)| incident.clone()) else { return false };
         self.remove_incident(&incident, now);
         true
+    }
+
+    /// Gives an alert the annotations of its resolution if its peer was removed. Alertmanager would otherwise
+    /// send the resolution with the advice to start that server.
+    pub(super) fn annotate_removal(&mut self, resolution: &Notification) {
+        if serde_json::from_str(&resolution.body).is_ok_and(|event| is_removal(&event))
+            && let Some(open) = self.open_incidents.get(&resolution.incident)
+            && let Some(alert) = self.alerts.get_mut(&open.identity)
+        {
+            alert.annotations.clone_from(&resolution.annotations);
+        }
     }
 
     /// Removes an incident from its Alertmanager alert, after the incident has resolved or its labels have

@@ -112,7 +112,7 @@ impl Message {
         let down_label = if is_local { "down from here: " } else { "down: " };
         let impact = [(down_label, &down), ("may be down: ", &may_be_down), ("degraded: ", &degraded)];
         let advice: Vec<Advice> = list("/advice")
-            .filter(|_| state != "resolved")
+            .filter(|_| state != "resolved" || is_removal(&event))
             .filter_map(|advice| Advice::deserialize(advice).ok())
             .collect();
         let mut message = Self {
@@ -154,7 +154,7 @@ impl Message {
         if message.state != "resolved" && message.event["type"] != TEST_TYPE {
             message.explain = explain_command(&message.check, Some(message.topic()));
         }
-        message.details = message.lines(is_over, advice.first().is_some_and(Advice::is_restart_warning));
+        message.details = message.lines(is_over, advice.first().is_some_and(Advice::is_warning));
         message
     }
 
@@ -177,7 +177,7 @@ impl Message {
     }
 
     /// Returns the lines below the headline. The advice comes last, because it can be so long that a chat
-    /// truncates it. If it begins with a warning against restarting, that line comes first for the same reason.
+    /// truncates it. If it begins with a warning against data loss, that line comes first for the same reason.
     fn lines(&self, is_over: bool, has_warning: bool) -> Vec<String> {
         let place = [
             ("", &self.check),
@@ -227,11 +227,16 @@ impl Message {
     pub(crate) fn for_pagerduty(&self, routing_key: &str) -> String {
         let key = shortened(&format!("metawatch.{}", self.incident), NAME_MAX);
         let mut body = json!({"routing_key": routing_key, "dedup_key": key, "event_action": "resolve"});
-        if self.state != "resolved" {
+        let is_open = self.state != "resolved";
+        if is_open {
+            (body["event_action"], body["client"]) = ("trigger".into(), "metawatch".into());
+        }
+        // The warning about a removal travels in the resolution, because another trigger would page again if a
+        // second forwarder had already resolved the incident.
+        if is_open || is_removal(&self.event) {
             let first = |texts: [&str; 3]| {
                 texts.into_iter().find(|text| !text.is_empty()).unwrap_or("metawatch").to_owned()
             };
-            (body["event_action"], body["client"]) = ("trigger".into(), "metawatch".into());
             body["payload"] = json!({
                 "summary": first([&self.summary, &self.check, &self.id]),
                 "source": first([&self.peer, &self.group, &self.system]),
@@ -246,6 +251,11 @@ impl Message {
         }
         body.to_string()
     }
+}
+
+/// Whether an event resolves its alert because the peer was removed. Unlike a recovery, that comes with advice.
+pub(super) fn is_removal(event: &Value) -> bool {
+    event["state"] == "resolved" && event["reason"] == "removed"
 }
 
 pub(super) fn already_over_summary(summary: &str) -> String {

@@ -25,6 +25,7 @@ mod partitions;
 mod ping;
 mod promises;
 mod rejections;
+mod removal;
 mod restart;
 mod silence;
 
