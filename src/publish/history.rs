@@ -63,6 +63,14 @@ pub(crate) struct HistoryReply {
     pub(crate) left_out: usize,
 }
 
+impl HistoryReply {
+    /// Whether the watcher reports a lost quorum, and so may be on the minority side of a partition.
+    #[cfg(feature = "shell")]
+    pub(crate) fn has_lost_quorum(&self) -> bool {
+        self.incidents.iter().any(|record| record.check == crate::base::code::META_006 && record.is_open())
+    }
+}
+
 /// The text is neither a timestamp nor a duration.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("expected a duration like 24h, or a time like 2026-01-31T22:00:00Z")]

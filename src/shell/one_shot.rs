@@ -11,6 +11,7 @@ use crate::base::stamp::Stamp;
 #[expect(deprecated, reason = "this keeps the released path")]
 pub use crate::compat::shell::one_shot::observe_unless;
 pub use crate::compat::shell::one_shot::{Shortcut, observe};
+use crate::decide::advice::{note_on_unlisted_minority, note_without_a_leader};
 use crate::decide::alert::AlertTable;
 use crate::decide::open_alert::{OpenAlert, has_lost_quorum};
 use crate::decide::watcher_report::WatcherReport;
@@ -29,6 +30,9 @@ use crate::shell::nats::poller::{PollResult, Poller};
 
 /// The time between two epochs.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the result waits for a server that reaches more peers. A dead host never answers, and a longer search
+/// continues while the command polls.
+const SEARCH_MAX: Duration = Duration::from_secs(2);
 /// The shortest time between two pings, however short the timeout is.
 const PING_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// The maximum number of consecutive batches of `HEALTHZ` and `RAFTZ` requests for diagnosing the problems
@@ -188,6 +192,10 @@ impl<'a> OneShotObserver<'a> {
         polled
     }
 
+    fn may_be_minority(&self) -> bool {
+        self.last.as_ref().is_some_and(|last| note_without_a_leader(&last.step.view).is_some())
+    }
+
     fn evaluate(&mut self, gathered: &EpochData) {
         self.last = Some(self.pipeline.run_epoch(gathered));
         self.epochs += 1;
@@ -205,6 +213,10 @@ impl<'a> OneShotObserver<'a> {
         if is_cut_short {
             let text =
                 format!("the check stopped at its deadline of {deadline}, so the result may not be final");
+            result.remark(RemarkKind::Caveat, text);
+        }
+        let view = &result.step.view;
+        for text in [note_without_a_leader(view), note_on_unlisted_minority(view)].into_iter().flatten() {
             result.remark(RemarkKind::Caveat, text);
         }
         Ok(FullObservation { result, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
@@ -253,6 +265,11 @@ impl<'a> OneShotObserver<'a> {
                 Some(trouble) => return Err(poller.failure(trouble)),
                 None if gathered.number == 1 && is_enough(&gathered, self.pipeline.settings()) => break,
                 None => self.evaluate(&gathered),
+            }
+            // The minority side of a partition never learns what the majority does, such as removing a peer, so
+            // look for the majority before a single poll or a watcher on this side settles the result.
+            if self.epochs == 1 && self.may_be_minority() && poller.move_to_better_server(SEARCH_MAX).await {
+                continue;
             }
             let mut has_health_update = false;
             let (Some(EpochResult { step, .. }), ObserveUntil::UntilSettled { progress }) =

@@ -33,6 +33,7 @@ mod prometheus;
 mod readme;
 mod recipes;
 mod recording;
+mod removal;
 mod resilience;
 mod rotation;
 mod screen;

@@ -1,8 +1,13 @@
 //! `metawatch history`.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use async_nats::ServerAddr;
 use clap::Args;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::sleep;
 
 use super::invocation::Invocation;
 use super::runtime::block_on;
@@ -20,13 +25,16 @@ use crate::shell::cli::{LineFormat, values};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::ask_watcher::{NoResponse, WatcherQuery};
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::nats::connect::{LinkEvent, Operation, Retry, connect};
+use crate::shell::nats::connect::{Link, LinkEvent, Operation, Retry, connect};
 use crate::shell::nats::service::history::request;
 use crate::shell::terminal::report::{self, Out};
 
 /// How many times to request the incident history. Each attempt reaches an arbitrary watcher, which may be
 /// stuck or too old to keep a history.
 const ATTEMPTS: u32 = 5;
+
+const REMOVAL_WARNING: &str =
+    "Don't start or reconnect it with its old store: see `metawatch explain rejoin`.";
 
 pub(super) const HELP: &str = "\
 Examples:
@@ -56,8 +64,17 @@ fn since(text: &str) -> Result<String, InvalidTime> {
 
 pub(super) fn run(args: HistoryArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
     let HistoryArgs { since, format, prefix } = args;
-    let reply =
-        block_on(fetch_history(&invocation.config()?, &prefix, &HistoryQuery { since, events: false }))?;
+    let reply = block_on(fetch_from_majority(
+        &invocation.config()?,
+        &prefix,
+        &HistoryQuery { since, events: false },
+    ))?;
+    if reply.has_lost_quorum() {
+        report::warn(
+            "this watcher sees no meta leader, so its history cannot show whether a server was removed: if other \
+             servers may be running, repeat this command through one of them before you repair the network",
+        );
+    }
     if reply.left_out > 0 {
         let count = reply.left_out;
         report::warn(&format!("the {count} least severe incidents do not fit into the reply: use --since"));
@@ -73,12 +90,44 @@ pub(super) fn run(args: HistoryArgs, invocation: &Invocation<'_>, out: &mut Out)
     out.write(&text).map(|()| 0)
 }
 
-async fn fetch_history(
+/// Fetches the history, and prefers a watcher that has a meta leader. The minority side of a partition may have no
+/// watcher, or one that has missed what the majority did.
+async fn fetch_from_majority(
     config: &ConnectConfig,
     prefix: &str,
     query: &HistoryQuery,
 ) -> Result<HistoryReply, Failure> {
-    let mut connection = connect(config, Retry::Once).await?;
+    let connection = connect(config, Retry::Once).await?;
+    let own = connection.failover_handle().address();
+    let first = fetch_history(connection, config, prefix, query).await;
+    let may_be_partitioned = match &first {
+        Ok(reply) => reply.has_lost_quorum(),
+        Err(failure) => failure.kind() == FailureKind::NoReply,
+    };
+    let others = config.servers.iter().filter(|server| may_be_partitioned && Some(*server) != own.as_ref());
+    let ask = async |server: &ServerAddr| {
+        let config = ConnectConfig { servers: vec![server.clone()], preferred: None, ..config.clone() };
+        let reply = fetch_history(connect(&config, Retry::Once).await.ok()?, &config, prefix, query).await;
+        reply.ok()
+    };
+    let replies = others.map(ask).collect::<FuturesUnordered<_>>().take_until(sleep(config.timeout));
+    let (mut replies, mut best) = (pin!(replies), first);
+    while let Some(reply) = replies.next().await {
+        match reply {
+            Some(reply) if !reply.has_lost_quorum() => return Ok(reply),
+            Some(reply) => best = best.or(Ok(reply)),
+            None => {}
+        }
+    }
+    best
+}
+
+async fn fetch_history(
+    mut connection: Link,
+    config: &ConnectConfig,
+    prefix: &str,
+    query: &HistoryQuery,
+) -> Result<HistoryReply, Failure> {
     let (subject, body) = request(prefix, query);
     let mut why = String::new();
     for _ in 0..ATTEMPTS {
@@ -112,7 +161,8 @@ async fn fetch_history(
             ));
         }
     }
-    let hint = "check that a watcher (`metawatch run`) is running in this account, with the same --prefix";
+    let hint = "check that a watcher (`metawatch run`) is running in this account, with the same --prefix. If \
+                this server may be partitioned, ask through another one";
     Err(Failure::new(FailureKind::NoReply, format!("cannot get the history on {subject}: {why}"), hint))
 }
 
@@ -135,15 +185,18 @@ fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String
             Some(lasted) if record.check == code::META_109 => {
                 format!("The alert was resolved after {lasted}, but the data may still be lost")
             }
+            Some(lasted) if record.check == code::META_007 => format!("Reported for {lasted}"),
             Some(lasted) if is_last && record.ended.is_some() => outcome(&record.reason, &lasted),
             Some(lasted) => format!("Lasted {lasted}"),
             None if is_last && record.is_open() => "Still open".to_owned(),
             None => "No watcher saw how it ended".to_owned(),
         };
         let since = period.since.get(..19).unwrap_or(&period.since).replace('T', " ");
-        // Omit these two causes, because they only restate the alert.
-        let cause =
-            worst.cause.as_deref().filter(|cause| !["too_few_members", "group_unheard"].contains(cause));
+        // Omit these causes, because they only restate the alert.
+        let cause = worst
+            .cause
+            .as_deref()
+            .filter(|cause| !["too_few_members", "group_unheard", "size_decreased"].contains(cause));
         let cause = cause.map(|cause| format!(" Likely cause: {}.", cause_label(cause)));
         let impact = record
             .impact_of(period)
@@ -153,6 +206,9 @@ fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String
             format!("    {}", worst.summary),
             format!("    {lasted}.{}{}", cause.unwrap_or_default(), impact.unwrap_or_default()),
         ];
+        if is_last && record.reason == "removed" {
+            lines.push(format!("    {REMOVAL_WARNING}"));
+        }
         lines.extend(period.lost.iter().map(|loss| format!("    {loss}")));
         let forgotten = record.outages().saturating_sub(record.periods.len() as u64);
         if place == 0 && forgotten > 0 {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_nats::ServerAddr;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::collect::{Collector, CollectorOptions, NatsTransport, Transport, Trouble};
 use super::config::ConnectConfig;
@@ -109,17 +110,27 @@ impl<P: Transport> Poller<P> {
         plan: impl Fn(u64, Stamp, Duration) -> Plan,
     ) -> PollResult {
         for _ in 0..FAILOVERS_MAX {
-            let (result, generation) = (self.next(&plan).await, self.collector.generation());
-            let Some(failover) = &mut self.failover else { return result };
-            if !failover.search_now(self.clock.now()).await {
+            let result = self.next(&plan).await;
+            if !self.move_to_better_server(Duration::MAX).await {
                 return result;
-            }
-            let until = self.clock.now().plus(self.config.timeout);
-            while self.collector.generation() == generation && !self.clock.now().has_reached(until) {
-                self.collector.listen_until(until).await;
             }
         }
         self.next(&plan).await
+    }
+
+    /// Waits up to `limit` for the search for a server that reaches more peers, if the last epoch gave a reason for
+    /// one. Returns whether the connection failed over.
+    pub(crate) async fn move_to_better_server(&mut self, limit: Duration) -> bool {
+        let generation = self.collector.generation();
+        let Some(failover) = &mut self.failover else { return false };
+        if timeout(limit, failover.search_now(self.clock.now())).await != Ok(true) {
+            return false;
+        }
+        let until = self.clock.now().plus(self.config.timeout);
+        while self.collector.generation() == generation && !self.clock.now().has_reached(until) {
+            self.collector.listen_until(until).await;
+        }
+        true
     }
 
     /// Returns the address of the server that we poll through. Additional connections should prefer this
