@@ -254,6 +254,7 @@ impl Replies {
             request,
             write_error,
             is_out,
+            has_empty_log: false,
         };
         let direct = self
             .direct
@@ -266,7 +267,8 @@ impl Replies {
             (server, report(server, HealthRequest::Healthz, write_error, is_out))
         });
         let raftz = self.raft.iter().map(move |raft @ Raft { server, wal_error, .. }| {
-            (server, report(server, HealthRequest::Raftz, wal_error.clone(), !sees_its_leader(raft)))
+            let report = report(server, HealthRequest::Raftz, wal_error.clone(), !sees_its_leader(raft));
+            (server, HealthReport { has_empty_log: raft.has_empty_log, ..report })
         });
         direct.chain(healthz).chain(raftz)
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::base::name::Name;
-use crate::base::rules::{HEALTH_REQUEST_INTERVAL, HEALTH_REQUEST_INTERVAL_MAX};
+use crate::base::rules::{HEALTH_REQUEST_INTERVAL, HEALTH_REQUEST_INTERVAL_MAX, LEADERLESS_MIN};
 use crate::base::stamp::Stamp;
 use crate::decide::check::{self, Finding, Verdict};
 use crate::decide::diagnosis::{QUESTIONS_MAX, Question, Replies, health_of};
@@ -78,8 +78,14 @@ fn wanted(view: &ClusterView, findings: &[Finding]) -> BTreeSet<Question> {
     // On some server versions, a leader keeps sending heartbeats after a write error and `HEALTHZ` hides it,
     // so `RAFTZ` is polled continuously.
     let mut members = view.servers.iter().filter(|server| server.part == Part::Member);
-    let needs_raftz = view.servers.len() <= MESH_MAX
-        && members.any(|server| hides_write_error_from_healthz(server.version.as_str()));
+    let hides_write_errors = members.any(|server| hides_write_error_from_healthz(server.version.as_str()));
+    // Only `RAFTZ` shows a deleted meta log. Ask before META_006 pages, but not during a typical election.
+    let elects_nobody = |group: &GroupView| {
+        let lasts = group.leaderless.is_some_and(|streak| streak.duration() >= LEADERLESS_MIN / 2);
+        lasts && !group.quorum_gone() && !group.followed
+    };
+    let needs_raftz =
+        view.servers.len() <= MESH_MAX && (hides_write_errors || view.groups.iter().any(elects_nobody));
     let mut wanted: BTreeSet<Question> = needs_raftz.then_some(Question::Raft).into_iter().collect();
     for (group, findings) in check::by_group(view, findings) {
         let has_majority = group.has_majority();

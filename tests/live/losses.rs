@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::application::{Application, names};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
-use crate::cluster::{Cluster, LONG, Layout, tested_version};
+use crate::cluster::{Cluster, LONG, Layout, Node, tested_version};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
@@ -163,4 +163,36 @@ async fn restart_of_two_disabled_servers_pages() {
         "{stop}"
     );
     assert!(stop["notes"].to_string().contains("metawatch explain rejoin"), "{stop}");
+}
+
+/// The servers of a leaf domain come back as observers of the hub, so they elect no leader.
+#[tokio::test]
+async fn undone_reload_in_leaf_domain_pages_with_the_caution() {
+    let mut layout = Layout::cluster(1);
+    layout.nodes[0].domain = "hub".to_owned();
+    let edge = ["e1", "e2", "e3"];
+    layout.nodes.extend(edge.map(|name| Node {
+        domain: "edge".to_owned(),
+        leaf_of: Some("c1".to_owned()),
+        ..Node::new(name, "edge")
+    }));
+    layout.nodes[0].jetstream = false;
+    let mut cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();
+    let options = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());
+    create(&Application(options.connect(cluster.url("e1")).await.unwrap()), "ORDERS", 3, 10).await;
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &cluster.urls(), &[]).unwrap();
+    inventory_that(&cluster, |saved| saved.contains("ORDERS")).await;
+    // A reload cannot change the domain, so the block has to stay.
+    for extra in ["jetstream { enabled: false, domain: edge }", ""] {
+        cluster.set_extra(extra);
+        edge.iter().for_each(|server| cluster.reload(server).unwrap());
+        sleep(Duration::from_secs(3)).await;
+    }
+    let page =
+        watch.expect("a page", |event| event.check == "META_006" && event.state == State::Firing).await;
+    let check = ask(&cluster, &["check", "--prefix", "no-watcher"]).await;
+    for summary in [&page.summary, check["summary"].as_str().unwrap()] {
+        assert!(summary.contains("Don't restart or reload yet"), "{summary}");
+    }
 }

@@ -272,6 +272,12 @@ pub(crate) fn raftz_with_write_error(server: &Server) -> String {
     json!({"server": envelope(server), "data": {"SYS": {"_meta_": group}}}).to_string()
 }
 
+/// Returns the `RAFTZ` reply of a server whose meta log has no entries.
+pub(crate) fn raftz_with_empty_log(server: &Server) -> String {
+    let group = json!({"state": "FOLLOWER", "ever_had_leader": false, "term": 0, "pindex": 0});
+    json!({"server": envelope(server), "data": {"SYS": {"_meta_": group}}}).to_string()
+}
+
 /// Returns the `server` object that is part of every reply.
 fn envelope(server: &Server) -> Value {
     let mut envelope = json!({

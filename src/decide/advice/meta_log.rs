@@ -17,6 +17,13 @@ pub(crate) fn restart_warning() -> Advice {
     Advice { action, command: Some(COMMAND.to_owned()) }
 }
 
+/// Returns the warning for a group that has no leader, and in which a quorum runs without its meta log.
+pub(super) fn for_empty_meta_logs() -> Advice {
+    let action = "most servers have streams but an empty meta log, so do not start, restart, reload or reconnect any \
+                  server yet, because they delete every stream once they elect a leader. Read this first";
+    Advice { action: action.to_owned(), command: Some(COMMAND.to_owned()) }
+}
+
 /// Returns the advice for servers that have already restarted without their meta log.
 pub(super) fn for_deleted_orphans() -> Vec<Advice> {
     let action = "do not restart or reload any other server, because it may hold the last copy of these streams, and \

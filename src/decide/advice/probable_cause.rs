@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::group::{check_own_routes, with_copy_step, with_partition_step};
-use super::meta_log::{for_deleted_orphans, may_have_disabled_peers, warn_first};
+use super::meta_log::{for_deleted_orphans, for_empty_meta_logs, may_have_disabled_peers, warn_first};
 use super::removal::{self, keep_away};
 use super::store::{
     for_broken_assets, for_full_memory, for_incomplete_replicas, for_lost_messages, for_lost_streams,
@@ -38,6 +38,10 @@ pub(crate) struct AdviceContext<'a> {
 
 /// Returns what to do about a confirmed or suspected fault.
 pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec<Advice> {
+    // Any of the usual steps can let these servers elect a leader, which then deletes every stream.
+    if check_result.has_empty_meta_logs {
+        return vec![for_empty_meta_logs()];
+    }
     if let Some(steps) = removal::for_removed_peer(check_result, context.group) {
         return steps;
     }

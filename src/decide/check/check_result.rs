@@ -44,6 +44,8 @@ pub(crate) struct CheckResult {
     pub(crate) lacks_quorum: bool,
     /// For a lost quorum: whether any responding peer cannot write its meta log.
     pub(crate) has_write_errors: bool,
+    /// For a lost quorum: whether a quorum of peers has lost its meta log, but not its streams.
+    pub(crate) has_empty_meta_logs: bool,
 }
 
 /// The state of a planned stop. All states except `InGrace` are critical.
@@ -110,6 +112,7 @@ impl From<Finding> for CheckResult {
             is_flapping: false,
             lacks_quorum: false,
             has_write_errors: false,
+            has_empty_meta_logs: false,
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::base::rules::{
     CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, SHORT_MIN, STANDING_EPOCHS_MIN, WITHOUT_LIST_LEADS_MAX,
 };
 use crate::base::stamp::{Stamp, human_duration};
-use crate::observe::view::{Answer, GroupView, PeerView, Route, Streak};
+use crate::observe::view::{Answer, GroupView, MetaHealth, PeerView, Route, Streak};
 use crate::observe::wire::Row;
 
 pub(super) const CHECK: Check = Check {
@@ -112,6 +112,9 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         problem.grounds = Some(if short.is_some() { Grounds::Reported } else { Grounds::Observed });
         problem.since = since;
         result.has_write_errors = !unable_to_write(group, context).is_empty();
+        result.has_empty_meta_logs = has_empty_meta_logs(group, context);
+        // The evidence can arrive after the page, whose advice then has to change.
+        result.occurrence = Some(result.has_empty_meta_logs.into());
     }
     result.problem = problem.into();
     if let Some((probable_cause, because)) = cause {
@@ -178,6 +181,18 @@ fn unable_to_write<'a>(group: &'a GroupView, context: &Context<'_>) -> Vec<&'a P
     answering.filter(|peer| write_error(group, peer, context).is_some()).collect()
 }
 
+/// Whether enough peers to elect a leader have an empty meta log, although they store streams. A reload that
+/// disables JetStream deletes the log. If another enables it again, the servers of a leaf domain come back as
+/// observers and elect nobody (measured on 2.12.8 and 2.15.4).
+fn has_empty_meta_logs(group: &GroupView, context: &Context<'_>) -> bool {
+    let has_empty_log =
+        |peer: &&PeerView| context.history.meta_health(group, peer.id).is_some_and(MetaHealth::has_empty_log);
+    let empty = || group.peers.iter().filter(has_empty_log);
+    // Without a log, the servers only estimate the group's size, so a command may not know the quorum.
+    empty().count() as u64 >= group.quorum.unwrap_or(group.answering / 2 + 1)
+        && empty().filter_map(|peer| peer.load.as_ref()?.usage.streams.get()).any(|streams| streams > 0)
+}
+
 fn too_few_respond(group: &GroupView, context: &Context<'_>) -> ExplainedCause {
     let broken = unable_to_write(group, context).into_iter().map(PeerView::label);
     let broken = join_some(broken.collect::<BTreeSet<_>>());
@@ -228,6 +243,7 @@ pub(crate) fn conclude_early(
     check_result.explain(probable_cause, because);
     super::supercluster::attribute_lost_quorum(&mut check_result, group, context);
     check_result.has_write_errors = !unable_to_write(group, context).is_empty();
+    check_result.has_empty_meta_logs = has_empty_meta_logs(group, context);
     check_result.is_impact_local = check_result.attribution.is_some();
     Some(check_result.since(Some(streak.since)))
 }

@@ -25,6 +25,8 @@ pub(crate) struct HealthReport {
     pub(crate) write_error: Option<String>,
     /// Whether the server reports that it does not follow a leader.
     pub(crate) is_out: bool,
+    /// Whether the server reports that its meta log has no entries.
+    pub(crate) has_empty_log: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +65,11 @@ impl MetaHealth {
         self.reports.values().any(|report| report.is_out)
     }
 
+    /// Whether the server has an empty meta log, and no leader has reached it since it reported that.
+    pub(crate) fn has_empty_log(&self) -> bool {
+        self.reports.values().any(|report| report.has_empty_log && report.is_out)
+    }
+
     /// Whether a peer that misses our polls still responds on a direct connection. After a restart or a
     /// possible freeze, two direct responses are required, because the server's routes may simply not be up
     /// yet.
@@ -90,12 +97,15 @@ impl MetaHealths {
         if own.run != report.run {
             *own = MetaHealth { run: report.run.clone(), ..MetaHealth::default() };
         }
-        let before = (own.write_error().is_some(), own.is_out(), own.replied.is_some());
+        let facts = |own: &MetaHealth| {
+            (own.write_error().is_some(), own.is_out(), own.has_empty_log(), own.replied.is_some())
+        };
+        let before = facts(own);
         if is_silent && report.request == HealthRequest::Direct {
             own.replied = Some((own.replied.map_or(now, |(first, _)| first), now));
         }
         own.reports.insert(report.request, report);
-        before != (own.write_error().is_some(), own.is_out(), own.replied.is_some())
+        before != facts(own)
     }
 
     /// Drops the health reports of peers that have recovered, restarted or left the group.

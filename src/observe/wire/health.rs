@@ -40,6 +40,8 @@ pub struct Raft {
     pub leader: Option<PeerId>,
     /// The peer's current term, if it reports it. Each election starts a new term.
     pub term: Option<u64>,
+    /// Whether the peer's meta log has never had an entry (`pindex` is 0), which is also so after it was deleted.
+    pub has_empty_log: bool,
     /// Whether the peer has known any leader since it started.
     pub ever_had_leader: bool,
     /// Whether the peer is a Raft observer, as a leaf node that extends its hub's meta group is. An observer
@@ -150,6 +152,7 @@ fn raft_data(group: &Fields<'_>, flaws: &mut Flaws) -> RaftData {
         state: group.text("state", flaws),
         leader: group.text("leader", flaws),
         term: group.count("term", flaws),
+        pindex: group.count("pindex", flaws),
         ever_had_leader: !group.has("ever_had_leader")
             || group.flag("ever_had_leader", false, flaws).unwrap_or_else(yes),
         observer: group.flag("observer", false, flaws).unwrap_or_default(),
@@ -192,6 +195,7 @@ struct RaftData {
     #[serde(default)]
     leader: String,
     term: Option<u64>,
+    pindex: Option<u64>,
     // Absent in the first versions with `RAFTZ`. Defaults to true, because false would be evidence of a
     // fault.
     #[serde(default = "yes")]
@@ -237,6 +241,7 @@ impl RaftData {
             // Ignore a corrupt peer ID, because it cannot belong to a real leader.
             leader: PeerId::parse(&self.leader).filter(PeerId::is_valid),
             term: self.term,
+            has_empty_log: self.pindex == Some(0),
             ever_had_leader: self.ever_had_leader,
             observer: self.observer,
             wal_error: self.wal_error.map(|error| bounded(&describe_error(&error))),

@@ -109,3 +109,30 @@ fn first_line_of_check_warns_without_a_watcher() {
         "{without_group}"
     );
 }
+
+/// A leaf domain stays without a leader after a reload has disabled JetStream and another has enabled it again.
+#[test]
+fn lost_quorum_warns_only_if_a_quorum_has_lost_its_meta_log() {
+    let fault = |stores: &str, empty: &str| {
+        let stores = stores.chars().map(|number| format!("; #{number} has streams 1"));
+        let empty = empty.chars().map(|number| format!("; #{number} replies RAFTZ with an empty log"));
+        format!("nobody leads{}", stores.chain(empty).collect::<String>())
+    };
+    for (stores, empty, warns) in [
+        ("123", "123", true),
+        ("123", "23", true),
+        ("123", "3", false),
+        ("123", "", false),
+        // A new group, and two servers that have lost their whole stores.
+        ("", "123", false),
+        ("1", "23", false),
+    ] {
+        let system = system("s", "prod", &[(20, &fault(stores, empty))]);
+        let page = system.watcher.events.iter().find(|event| event.check == "META_006").unwrap();
+        assert_eq!(page.summary.contains(NO_RELOAD), warns, "{stores} {empty}: {}", page.summary);
+        assert_eq!(system.watcher.check().summary.contains("Don't"), warns, "{stores} {empty}");
+        assert!(!warns || matches!(&page.advice[..], [step] if step.is_restart_warning()), "{page:#?}");
+    }
+    let late = system("s", "prod", &[(30, &fault("123", "")), (2, &fault("123", "123"))]);
+    assert!(late.watcher.events.last().unwrap().summary.contains(NO_RELOAD));
+}

@@ -8,7 +8,8 @@ use metawatch::diagnosis::Question;
 use metawatch::name::{Name, PeerId};
 
 use crate::simulation::model::{
-    Group, PeerRow, ReplyMode, Server, World, healthz, raftz_with_write_error, run_id, server,
+    Group, PeerRow, ReplyMode, Server, World, healthz, raftz_with_empty_log, raftz_with_write_error, run_id,
+    server,
 };
 
 /// A fault that affects a whole epoch rather than one server.
@@ -204,6 +205,7 @@ fn health_reply(server: &Server, words: &[&str]) -> Result<(Question, String), S
         ["HEALTHZ", "ok"] => (asked, healthz(server, None)),
         ["HEALTHZ", error @ ..] => (asked, healthz(server, Some(&error.join(" ")))),
         ["RAFTZ", "with", "a", "write", "error"] => (Question::Raft, raftz_with_write_error(server)),
+        ["RAFTZ", "with", "an", "empty", "log"] => (Question::Raft, raftz_with_empty_log(server)),
         ["directly"] => {
             (Question::Health(Name::new(PeerId::of_server(&server.name).as_str())), healthz(server, None))
         }
