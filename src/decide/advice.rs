@@ -14,6 +14,7 @@ mod probable_cause;
 mod removal;
 mod store;
 mod supercluster;
+mod unsafe_version;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

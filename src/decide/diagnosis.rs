@@ -255,6 +255,7 @@ impl Replies {
             write_error,
             is_out,
             has_empty_log: false,
+            is_standalone: server.cluster.is_empty(),
         };
         let direct = self
             .direct

@@ -98,6 +98,7 @@ fn explained_by(
         Some(
             ProbableCause::CannotWrite
                 | ProbableCause::WithoutRoutes
+                | ProbableCause::Standalone
                 | ProbableCause::Plain(CauseKind::JetstreamDisabled)
         )
     );

@@ -237,7 +237,7 @@ impl<'a> Assessment<'a> {
             findings: group.found,
             impact: group.impact(),
             diagnosis: assessed.alert.map_or(&[], |alert| &alert.diagnosis),
-            losses: None,
+            assets: self.assets.of_group(group.view.key.as_str()),
         }
     }
 

@@ -162,7 +162,6 @@ async fn restart_of_two_disabled_servers_pages() {
         (&json!("unsafe"), &json!("META_109")),
         "{stop}"
     );
-    assert!(stop["notes"].to_string().contains("metawatch explain rejoin"), "{stop}");
 }
 
 /// The servers of a leaf domain come back as observers of the hub, so they elect no leader.

@@ -36,6 +36,7 @@ mod recording;
 mod removal;
 mod resilience;
 mod rotation;
+mod safe_defaults;
 mod screen;
 mod service;
 mod sidecars;

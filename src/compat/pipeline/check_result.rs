@@ -130,6 +130,6 @@ pub fn explain(
     impact: Impact,
     diagnosis: &[Diagnosis],
 ) -> Option<Explained> {
-    let context = AdviceContext { view, group, findings, impact, diagnosis, losses: None };
+    let context = AdviceContext { view, group, findings, impact, diagnosis, assets: None };
     event::explain_check_result(&check_result_of(finding, Some(group)), context)
 }

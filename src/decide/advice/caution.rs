@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::unsafe_version::upgrade_first;
 use super::{Advice, AdviceContext, for_check_result};
 use crate::decide::check::{CauseKind, CheckResult, ProbableCause};
 
@@ -9,7 +10,7 @@ use crate::decide::check::{CauseKind, CheckResult, ProbableCause};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Caution {
-    /// A server cannot write, so its latest messages may be only in the page cache.
+    /// A server's latest messages are only in the page cache, or it would delete messages when it starts.
     Restart,
     /// A server may have deleted its meta log. A reload that enables JetStream again has the same effect as a
     /// restart (measured on 2.10.25 to 2.15.4).
@@ -23,10 +24,12 @@ impl Caution {
         // A server that was removed gets other advice, but would delete its streams too.
         let may_lack_meta_log = check_result.cause() == Some(CauseKind::JetstreamDisabled)
             || for_check_result(check_result, context).iter().any(Advice::is_restart_warning);
-        let write_errors = [ProbableCause::CannotWrite, ProbableCause::ReplicasCannotWrite];
-        let cannot_write = check_result.has_write_errors
-            || check_result.probable_cause.is_some_and(|cause| write_errors.contains(&cause));
-        may_lack_meta_log.then_some(Self::RestartOrReload).or(cannot_write.then_some(Self::Restart))
+        let causes =
+            [ProbableCause::CannotWrite, ProbableCause::ReplicasCannotWrite, ProbableCause::Standalone];
+        let loses_messages = check_result.has_write_errors
+            || check_result.probable_cause.is_some_and(|cause| causes.contains(&cause))
+            || upgrade_first(check_result, context).is_some();
+        may_lack_meta_log.then_some(Self::RestartOrReload).or(loses_messages.then_some(Self::Restart))
     }
 
     pub(crate) fn text(self) -> &'static str {

@@ -9,6 +9,7 @@ use super::store::{
     for_broken_assets, for_full_memory, for_incomplete_replicas, for_lost_messages, for_lost_streams,
     for_stuck_election, for_unassigned_replicas, keep_the_leader,
 };
+use super::unsafe_version::upgrade_first;
 use super::{
     Advice, GroupCase, PeerCase, for_disagreement, for_group, instruct, list, peer, raft, run, run_metawatch,
     supercluster,
@@ -19,6 +20,7 @@ use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, ProbableCause, Subject, Verdict};
 use crate::decide::diagnosis::Diagnosis;
+use crate::decide::impact::AssetReport;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
 use crate::observe::wire::has_rescue;
 use crate::observe::wire::version::removal_resets_consumers;
@@ -32,8 +34,8 @@ pub(crate) struct AdviceContext<'a> {
     pub(crate) findings: &'a [Finding],
     pub(crate) impact: Impact,
     pub(crate) diagnosis: &'a [Diagnosis],
-    /// Describes the streams and consumers that removing the peer would lose, if there is an inventory.
-    pub(crate) losses: Option<&'a str>,
+    /// The group's streams and consumers, if there is an inventory.
+    pub(crate) assets: Option<&'a AssetReport>,
 }
 
 /// Returns what to do about a confirmed or suspected fault.
@@ -54,6 +56,7 @@ pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContex
     if check_result.has_write_errors {
         steps = with_copy_step(context.group, steps);
     }
+    steps.splice(..0, upgrade_first(check_result, context));
     let is_group_down = check_result.peer.is_none() && check_result.about() == Subject::Membership;
     if let Some(warning) = removal::warning_for(check_result, context.group) {
         steps.insert(0, warning);
@@ -116,6 +119,7 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::StopsBlocked => for_blocked_stops(),
         ProbableCause::CannotWrite => for_write_error(&name),
         ProbableCause::WithoutRoutes => for_lost_routes(&name),
+        ProbableCause::Standalone => for_standalone(&name),
         // The peer's own "not current" diagnosis would advise waiting, which is wrong once the fault is
         // confirmed.
         ProbableCause::CutOffFromLeader if check_result.verdict == Verdict::Fault || !is_diagnosed => {
@@ -221,6 +225,14 @@ fn for_lost_routes(name: &str) -> Vec<Advice> {
     ]
 }
 
+fn for_standalone(name: &str) -> Vec<Advice> {
+    let action = format!(
+        "save what clients have published to {name} before you restart it with its `cluster` block, because it \
+         deletes those messages when it rejoins. Follow these steps"
+    );
+    vec![run_metawatch(&action, "explain standalone")]
+}
+
 fn for_lost_contact(name: &str) -> Vec<Advice> {
     vec![
         instruct(format!(
@@ -290,7 +302,7 @@ fn for_crash_loop() -> Vec<Advice> {
 }
 
 fn of_peer(cause: CauseKind, peer: &PeerView, context: AdviceContext<'_>) -> Vec<Advice> {
-    let AdviceContext { view, group, impact, diagnosis, losses, .. } = context;
+    let AdviceContext { view, group, impact, diagnosis, assets, .. } = context;
     let answers = |peer: &&PeerView| peer.answer == Answer::Member;
     let member = group.peers.iter().find(answers).and_then(|peer| peer.name.as_ref()).map(Name::as_str);
     let others = view.answering_groups > usize::from(group.answering > 0);
@@ -310,7 +322,11 @@ fn of_peer(cause: CauseKind, peer: &PeerView, context: AdviceContext<'_>) -> Vec
         group.peers.iter().filter(|other| other.id != peer.id).any(|other| {
             other.load.as_ref().is_none_or(|load| removal_resets_consumers(load.version.as_str()))
         });
-    peer::advise(cause, &peer::PeerAdviceInput { peer: &case, losses, may_reset_consumers })
+    let losses = assets.map(|assets| assets.losses(peer.id));
+    peer::advise(
+        cause,
+        &peer::PeerAdviceInput { peer: &case, losses: losses.as_deref(), may_reset_consumers },
+    )
 }
 
 fn of_group(cause: CauseKind, context: AdviceContext<'_>) -> Vec<Advice> {

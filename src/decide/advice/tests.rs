@@ -248,7 +248,7 @@ fn after_removal(cause: ProbableCause, minutes: Option<u64>, is_watched: bool) -
     let impact = check::impact(group, &[]);
     for_check_result(
         &result,
-        AdviceContext { view: &view, group, findings: &[], impact, diagnosis: &[], losses: None },
+        AdviceContext { view: &view, group, findings: &[], impact, diagnosis: &[], assets: None },
     )
 }
 

@@ -72,6 +72,7 @@ fn phase(probable_cause: ProbableCause) -> Option<u64> {
         ProbableCause::LameDuck => Some(1),
         ProbableCause::WithoutRoutes => Some(2),
         ProbableCause::CannotWrite => Some(3),
+        ProbableCause::Standalone => Some(4),
         _ => None,
     }
 }

@@ -26,6 +26,8 @@ pub(crate) enum ProbableCause {
     CannotWrite,
     /// The peer responds on a direct connection, but no other server has a route to it.
     WithoutRoutes,
+    /// The peer runs without its `cluster` block, so its clients can create streams that the group doesn't know.
+    Standalone,
     /// Servers with new names respond in the place of the peer.
     Renamed,
     /// One or more servers restart repeatedly.
@@ -99,6 +101,7 @@ impl ProbableCause {
             Self::Busy => CauseKind::MonitoringStuck,
             Self::CutOffFromLeader
             | Self::WithoutRoutes
+            | Self::Standalone
             | Self::WatcherIsolatedFromGroup
             | Self::RouteMissing
             | Self::GatewayMissing => CauseKind::PartlyCutOff,

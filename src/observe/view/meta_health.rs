@@ -27,6 +27,8 @@ pub(crate) struct HealthReport {
     pub(crate) is_out: bool,
     /// Whether the server reports that its meta log has no entries.
     pub(crate) has_empty_log: bool,
+    /// Whether the server names no cluster, because it runs without its `cluster` block.
+    pub(crate) is_standalone: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,6 +70,10 @@ impl MetaHealth {
     /// Whether the server has an empty meta log, and no leader has reached it since it reported that.
     pub(crate) fn has_empty_log(&self) -> bool {
         self.reports.values().any(|report| report.has_empty_log && report.is_out)
+    }
+
+    pub(crate) fn is_standalone(&self) -> bool {
+        self.reports.values().any(|report| report.is_standalone)
     }
 
     /// Whether a peer that misses our polls still responds on a direct connection. After a restart or a

@@ -87,6 +87,9 @@ pub(crate) fn deletes_redeclared_streams(text: &str) -> bool {
     matches!(numbers(text), Some((2, 12, 14) | (2, 14, 4)))
 }
 
+/// The versions to install in place of those that delete redeclared streams.
+pub(crate) const REDECLARED_FIX: &str = "2.14.5 or later (on 2.12, 2.12.15)";
+
 /// Whether a meta leader of this version scales a stream in steps that older servers don't carry out. Scaling up an R1
 /// stream on an older server then never finishes (measured with 2.15.4).
 pub(crate) fn scales_in_steps(text: &str) -> bool {

@@ -72,10 +72,8 @@ impl FindingReport {
         let GroupAssessment { view: group, found, .. } = *group;
         let diagnosis = assessed.alert.map(|alert| alert.diagnosis.clone()).unwrap_or_default();
         let peer = finding.peer.and_then(|id| group.peer(id));
-        let assets = assessment.assets.of_group(group.key.as_str()).filter(|_| finding.verdict.is_bad());
-        let losses = assets.zip(peer).map(|(assets, peer)| assets.losses(peer.id));
-        let (view, losses) = (&assessment.step.view, losses.as_deref());
-        let context = AdviceContext { view, group, findings: found, impact, diagnosis: &diagnosis, losses };
+        let (view, assets) = (&assessment.step.view, assessment.assets.of_group(group.key.as_str()));
+        let context = AdviceContext { view, group, findings: found, impact, diagnosis: &diagnosis, assets };
         // Only a problem needs the check's detailed result, so skip the lookup for the many healthy findings.
         let check_result = finding.verdict.is_bad().then(|| assessment.check_results.of(finding));
         let explained =

@@ -69,10 +69,9 @@ pub(crate) fn build(
     let impact = context.impacts.get(&group.key).copied().unwrap_or_else(|| check::impact(group, &[]));
     let is_resolved = !alert.is_open();
     let reported = result.filter(|result| result.verdict.is_bad() && !is_resolved);
-    let losses = reported.and_then(|result| Some(assets.get(&group.key)?.losses(result.peer?)));
     let (view, findings, diagnosis) = (context.view, context.findings, &alert.diagnosis[..]);
     let advice_context =
-        AdviceContext { view, group, findings, impact, diagnosis, losses: losses.as_deref() };
+        AdviceContext { view, group, findings, impact, diagnosis, assets: assets.get(&group.key) };
     let mut details = Details::of_assets(transition, peer, assets);
     details.local_impact = details.impact.clone().filter(|_| is_impact_local(group, result));
     details.possible_impact = possible_impact(alert, reported, assets.get(&group.key));

@@ -4,6 +4,7 @@ use crate::decide::advice::{shell_quoted, single_quoted};
 use crate::decide::stop_gate::{
     AssetQuorum, DoomedServer, GateDecision, RestartLoss, Safety, StopRequest, Upgrade,
 };
+use crate::observe::wire::version::REDECLARED_FIX;
 
 /// How many streams a suggested command names.
 const NAMED_MAX: usize = 5;
@@ -93,8 +94,8 @@ fn install_new_version(stop: &StopRequest) -> String {
         "For rolling-restart.sh, set NEXT_VERSION=VERSION."
     };
     format!(
-        "nats-server 2.12.14 and 2.14.4 can empty these streams when they start. Install 2.14.5 or later (on 2.12, \
-         2.12.15) while the server is still running, and then ask again with --next-version VERSION. {place}"
+        "nats-server 2.12.14 and 2.14.4 can empty these streams when they start. Install {REDECLARED_FIX} \
+         while the server is still running, and then ask again with --next-version VERSION. {place}"
     )
 }
 

@@ -15,6 +15,8 @@ pub struct Node {
     /// The JetStream domain, or empty for none.
     pub domain: String,
     pub jetstream: bool,
+    /// Whether the configuration lacks the `cluster` block.
+    pub standalone: bool,
     /// The cluster to which this server connects as a leaf node.
     pub leaf_of: Option<String>,
     /// Whether a leaf node also connects its system account to the hub.
@@ -100,6 +102,7 @@ impl Node {
             version: None,
             domain: String::new(),
             jetstream: true,
+            standalone: false,
             leaf_of: None,
             shares_system_account: true,
             tiny_disk: false,
@@ -166,7 +169,7 @@ pub fn file(
     // A JetStream server in a supercluster needs a `cluster` block, even if it is its cluster's only server.
     let alone = routes.is_empty() && node.leaf_of.is_none() && layout.nodes.len() > 1 && node.jetstream;
     let routes = if alone { vec![format!("nats://127.0.0.1:{}", own.route)] } else { routes };
-    if !routes.is_empty() {
+    if !routes.is_empty() && !node.standalone {
         // Advertise a dead address, so that servers cannot discover a direct route that bypasses the proxies.
         let advertise = if layout.proxied { "advertise: \"127.0.0.1:1\"," } else { "" };
         writeln!(

@@ -6,7 +6,7 @@ use super::reasons::*;
 use crate::decide::check::CauseKind as Kind;
 use crate::decide::check::ProbableCause::{self, Plain};
 use crate::decide::check::unreachable::disconnected_own_server;
-use crate::observe::view::{Answer, ROUTE_TIMEOUT_MIN, Route};
+use crate::observe::view::{Answer, MetaHealth, ROUTE_TIMEOUT_MIN, Route};
 
 #[rustfmt::skip]
 pub(super) const CAUSES: &[CauseRule] = &[
@@ -26,6 +26,8 @@ pub(super) const CAUSES: &[CauseRule] = &[
               &[flagged_in_contact, responds]),
     cause(Plain(Kind::JetstreamDisabled),    &[RespondsAsDisabled],                  &[],
               &[jetstream_off, storage_full, contact_lost, off_since_restart]),
+    cause(ProbableCause::Standalone,         &[RespondsAsStandalone],                &[],
+              &[without_cluster]),
     cause(ProbableCause::Renamed,            &[NewNamesRespond],                     SIGNS_OF_LIFE,
               &[silence, new_names]),
     cause(ProbableCause::WatcherIsolated,    &[OwnServerIsolated],                   &[StopAnnounced],
@@ -112,13 +114,18 @@ fn cause_facts(examined: &ExaminedPeer<'_>) -> Facts {
     let responds = peer.answer != Answer::None;
     let went_stale = history.routes_went_stale(group, peer);
     let has_route = symptoms.routes.values().any(|route| *route == Route::Held);
-    let replies =
-        history.meta_health(group, peer.id).is_some_and(|own| own.replies_directly(peer, went_stale));
+    let direct = history
+        .meta_health(group, peer.id)
+        .filter(|own| !has_route && own.replies_directly(peer, went_stale));
     Facts::default()
         .with(RespondsToJsz, responds)
         .with(RespondsAsDisabled, peer.answer == Answer::Disabled)
         .with(RespondsToStatsz, symptoms.answers_statsz)
-        .with(RespondsDirectly, replies && !has_route)
+        .with(RespondsDirectly, direct.is_some())
+        .with(
+            RespondsAsStandalone,
+            peer.answer == Answer::Standalone || (!responds && direct.is_some_and(MetaHealth::is_standalone)),
+        )
         .with(TrafficOnRoutes, !symptoms.still_receive.is_empty())
         .with(InvalidId, !peer.id.is_valid())
         .with(FlagContradicted, peer.contradicts_its_flag())
@@ -189,6 +196,7 @@ fn headline(probable_cause: ProbableCause, examined: &ExaminedPeer<'_>) -> Optio
             sentence("has a full disk and has disabled JetStream")
         }
         ProbableCause::WithoutRoutes => sentence("is running, but has no routes to the other servers"),
+        ProbableCause::Standalone => sentence("is running without its cluster block"),
         ProbableCause::Renamed => sentence("is offline (probably renamed)"),
         ProbableCause::CrashLoop => sentence("is running again, but is in a crash loop"),
         _ => None,

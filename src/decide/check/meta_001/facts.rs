@@ -137,6 +137,8 @@ pub(super) enum Fact {
     RespondsToStatsz,
     /// The peer responds on a direct connection, and no server reports a route to it.
     RespondsDirectly,
+    /// The peer responds as a standalone server, on a direct connection or through a leaf node connection.
+    RespondsAsStandalone,
     /// The peer does not respond to us, but other servers have received messages from it within 2 s.
     TrafficOnRoutes,
     /// The peer ID is malformed, so it cannot belong to any server.

@@ -273,6 +273,10 @@ pub(super) fn responds_directly(examined: &ExaminedPeer<'_>) -> Option<String> {
     })
 }
 
+pub(super) fn without_cluster(_: &ExaminedPeer<'_>) -> Option<String> {
+    sentence("it responds as a standalone server")
+}
+
 pub(super) fn no_route_to_it(_: &ExaminedPeer<'_>) -> Option<String> {
     sentence("no responding server has a route to it")
 }

@@ -112,3 +112,20 @@ fn reported_gap_blocks_every_server_but_the_incomplete_one() {
     let ignoring = StopRequest { ignore: vec!["APP/S".to_owned()], ..stop(2) };
     assert_eq!(watcher.ok_to_stop(&ignoring).0, Safety::Safe);
 }
+
+#[test]
+fn crash_advice_starts_with_the_upgrade_only_for_an_endangered_stream() {
+    let page = |version, assets: &[(&str, &[u8])]| {
+        let mut watcher = watching_files(version, assets);
+        watcher.cluster.dead.insert(3);
+        let page = watcher.run(30).into_iter().rfind(|it| it["check"] == "META_001").unwrap();
+        let has = |text: &Value, words| text.as_str().unwrap().contains(words);
+        (
+            has(&page["advice"][0]["do"], "install nats-server 2.14.5"),
+            has(&page["summary"], "Don't restart yet"),
+        )
+    };
+    assert_eq!(page("2.14.4", &SINGLES), (true, true));
+    assert_eq!(page("2.14.4", &[("ON1", &[1]), ("ALL", &[1, 2, 3])]), (false, false));
+    assert_eq!(page("2.14.11", &SINGLES), (false, false));
+}
