@@ -23,22 +23,24 @@ mod evidence;
 #[allow(dead_code, clippy::unwrap_used, reason = "it serves tests, and the fuzzer uses a part")]
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fixture;
+mod known_gaps;
 mod members;
 mod outsiders;
-mod remembered;
 mod restart_loss;
 mod routes;
 mod snapshots;
+mod stopped_streams;
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use collector::{EvidenceCollector, GateRequest, Polls, SNAPSHOT_INTERVAL};
-pub(crate) use decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision, RemainingQuorum, Safety};
+pub(crate) use decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision, Safety};
 pub(crate) use evidence::{GateEvidence, WatcherResponse};
+pub(crate) use known_gaps::KnownGaps;
+pub(crate) use members::RemainingQuorum;
 pub(crate) use outsiders::{DoomedServer, StandaloneServers};
-pub(crate) use remembered::KnownGaps;
 pub(crate) use restart_loss::{RestartLoss, Upgrade};
 
 use crate::base::name::{Name, PeerId, join_some, printable};

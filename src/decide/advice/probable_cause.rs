@@ -56,7 +56,7 @@ pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContex
     if check_result.has_write_errors {
         steps = with_copy_step(context.group, steps);
     }
-    steps.splice(..0, upgrade_first(check_result, context));
+    steps.splice(..0, upgrade_first(check_result, context.group, context.assets));
     let is_group_down = check_result.peer.is_none() && check_result.about() == Subject::Membership;
     if let Some(warning) = removal::warning_for(check_result, context.group) {
         steps.insert(0, warning);
@@ -102,17 +102,8 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::ReplicasIncomplete => for_incomplete_replicas(),
         ProbableCause::ReplicasCannotWrite => for_stopped_replicas(),
         ProbableCause::AccountDisabled => for_disabled_account(),
-        ProbableCause::FollowersReplaying => vec![
-            run_metawatch("list the streams that store nothing", "impact"),
-            instruct(
-                "pause their publishers until this alert resolves, because the followers catch up only once the log \
-                 stops growing. Don't restart a server meanwhile",
-            ),
-        ],
-        ProbableCause::WatcherImpaired => vec![
-            instruct("run `metawatch doctor` on the host of the watcher, with the same flags"),
-            instruct("do not restart the watcher until that succeeds, because it may be unable to reconnect"),
-        ],
+        ProbableCause::FollowersReplaying => for_replaying_followers(),
+        ProbableCause::WatcherImpaired => for_impaired_watcher(),
         ProbableCause::MessagesLost => for_lost_messages(),
         ProbableCause::OrphansDeleted => for_deleted_orphans(),
         ProbableCause::AllWereDown => for_total_outage(),
@@ -183,6 +174,23 @@ fn for_disabled_account() -> Vec<Advice> {
              not start its streams. If the account was retired on purpose, purge it instead. Follow these steps",
             "explain account",
         ),
+    ]
+}
+
+fn for_replaying_followers() -> Vec<Advice> {
+    vec![
+        run_metawatch("list the streams that store nothing", "impact"),
+        instruct(
+            "pause their publishers until this alert resolves, because the followers catch up only once the log \
+         stops growing. Don't restart a server meanwhile",
+        ),
+    ]
+}
+
+fn for_impaired_watcher() -> Vec<Advice> {
+    vec![
+        instruct("run `metawatch doctor` on the host of the watcher, with the same flags"),
+        instruct("do not restart the watcher until that succeeds, because it may be unable to reconnect"),
     ]
 }
 

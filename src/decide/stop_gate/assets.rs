@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision, RemainingQuorum};
+use super::decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision};
+use super::members::RemainingQuorum;
 use super::members::{absence, is_out};
-use super::remembered::stopped_streams;
 use super::snapshots::GroupSnapshots;
+use super::stopped_streams::stopped_streams;
 use super::{KnownGaps, REPLICATED, RestartLoss, StopRequest, Upgrade};
 use crate::base::name::{PeerId, printable, thousands};
 use crate::decide::asset_text::{

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{DoomedServer, RestartLoss, Upgrade};
+use super::{DoomedServer, RemainingQuorum, RestartLoss, Upgrade};
 use crate::base::name::{Name, ShortNames};
 use crate::base::stamp::{Stamp, human_duration, millis};
 use crate::decide::impact::AffectedAsset;
@@ -74,17 +74,6 @@ pub(crate) struct GateDecision {
     /// are printed in full.
     #[serde(skip)]
     pub(crate) short_names: ShortNames,
-}
-
-/// How many peers of a Raft group would be in sync after the stop, and how many its quorum needs.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct RemainingQuorum {
-    /// The name that identifies the meta group, such as `default`.
-    pub(crate) group: Name,
-    pub(crate) in_sync: usize,
-    pub(crate) needed: usize,
-    /// Why the other remaining peers don't count as in sync.
-    pub(crate) because: Vec<String>,
 }
 
 /// The state of a stream or consumer after the stop.
@@ -163,12 +152,6 @@ pub(crate) struct Checked {
 pub(crate) struct NotChecked {
     pub(crate) what: EvidenceKind,
     pub(crate) why: String,
-}
-
-impl RemainingQuorum {
-    pub(crate) fn holds(&self) -> bool {
-        self.in_sync >= self.needed
-    }
 }
 
 impl AssetQuorum {

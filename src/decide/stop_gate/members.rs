@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::decision::RemainingQuorum;
+use serde::Serialize;
+
 use crate::base::name::{Name, PeerId};
 use crate::observe::replication::{keeps_up, quorum};
 use crate::observe::view::{Answer, GroupView, PeerView, Route};
@@ -11,6 +12,23 @@ use crate::observe::view::{Answer, GroupView, PeerView, Route};
 /// Servers flag a silent peer as offline only after this long, so an earlier flag means that the peer
 /// announced its stop.
 const SWEEP_MIN: Duration = Duration::from_secs(140);
+
+/// How many peers of a Raft group would be in sync after the stop, and how many its quorum needs.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct RemainingQuorum {
+    /// The name that identifies the meta group, such as `default`.
+    pub(crate) group: Name,
+    pub(crate) in_sync: usize,
+    pub(crate) needed: usize,
+    /// Why the other remaining peers don't count as in sync.
+    pub(crate) because: Vec<String>,
+}
+
+impl RemainingQuorum {
+    pub(crate) fn holds(&self) -> bool {
+        self.in_sync >= self.needed
+    }
+}
 
 pub(super) fn members(group: &GroupView) -> impl Iterator<Item = &PeerView> {
     group.peers.iter().filter(|peer| peer.member)

@@ -164,7 +164,7 @@ Options:
       --context <NAME>             Connect with this nats CLI context
   -s, --server <URLS>              Server URLs, separated by commas
       --wait <DURATION>            Wait up to this long for the stop to be safe
-      --keep-messages=false        Accept that the restart loses messages
+      --keep-messages[=<BOOL>]     If false, accept losing messages
       --strict                     Also refuse for R1 and R2 streams, and if the
                                    server has more messages than other replicas
       --ignore <ACCOUNT[/STREAM]>  Ignore this account or stream

@@ -158,6 +158,7 @@ impl Watcher {
     }
 
     /// Polls once more, and returns the verdict and the text of an `ok-to-stop` that asks this watcher.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the servers answer all other requests")]
     fn ok_to_stop(&mut self, stop: &StopRequest) -> (Safety, String) {
         let result = self.poll();
         let assessment = Assessment::new(&result, self.pipeline.alert_table());

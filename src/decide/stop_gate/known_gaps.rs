@@ -1,17 +1,12 @@
-//! Faults that the servers' replies no longer show, but that a watcher's inventory or an earlier attempt of `--wait`
+//! Gaps that the servers' replies no longer prove, but that a watcher's inventory or an earlier attempt of `--wait`
 //! remembers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::decision::{AssetQuorum, RemainingQuorum};
-use super::snapshots::GroupSnapshots;
 use crate::base::name::{Name, PeerId};
-use crate::decide::asset_text::describe_condition;
-use crate::decide::impact::AffectedAsset;
 use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot};
-use crate::observe::inventory::{Inventory, Placement};
-use crate::observe::replication::{JudgedAsset, ReplicaState, quorum};
-use crate::observe::view::GroupView;
+use crate::observe::inventory::Inventory;
+use crate::observe::replication::{JudgedAsset, ReplicaState};
 
 /// The replicas that are proven to have a gap, each as its stream and the ID of its server. The proof is gone once the
 /// consumer's leader moves to such a replica, but the gap is not. A restart needs new proof, because it may have
@@ -64,40 +59,4 @@ impl KnownGaps {
         }
         asset
     }
-}
-
-/// Returns the streams that the inventory knows to be down on running servers, although the snapshots don't show it.
-/// A rollout would take them down on the next server too. The servers that have failed to load a stream may stop,
-/// because that is its repair.
-pub(super) fn stopped_streams<'a>(
-    snapshots: &'a GroupSnapshots,
-    group: &'a GroupView,
-    stopping: &'a BTreeSet<PeerId>,
-) -> impl Iterator<Item = (AssetKey, AssetQuorum)> + 'a {
-    let placements = snapshots
-        .inventory
-        .iter()
-        .flat_map(|inventory| inventory.placements.iter().map(move |it| (inventory, it)));
-    placements.flat_map(move |(inventory, placement @ Placement { members, condition, .. })| {
-        let has = |wanted| {
-            let is_measured = |peer| group.peer(peer).is_some_and(|peer| inventory.measured(peer).is_some());
-            condition.flaws.iter().any(|(peer, state)| *state == wanted && is_measured(*peer))
-        };
-        let (is_disabled, is_missing) =
-            (has(ReplicaState::AccountDisabled), has(ReplicaState::Missing) && members.is_disjoint(stopping));
-        let streams = placement.stream_keys().take_while(move |_| is_disabled || is_missing);
-        streams.filter(move |key| is_disabled || !snapshots.later.assets.contains_key(key)).map(move |key| {
-            let because = describe_condition(condition, members.len(), |peer| group.label_of(peer))
-                .into_iter()
-                .collect();
-            let asset = AffectedAsset::new(&key, &inventory.accounts, members.len(), members.len());
-            let quorum = RemainingQuorum {
-                group: group.key.clone(),
-                in_sync: 0,
-                needed: quorum(members.len()),
-                because,
-            };
-            (key, AssetQuorum { broken: true, ..AssetQuorum::new(asset, quorum) })
-        })
-    })
 }
