@@ -2,13 +2,13 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use metawatch::alert::State;
 use metawatch::check::Severity;
 use metawatch::event::AlertEvent;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::cluster::application::Application;
 use crate::cluster::sidecar::Sidecar;
