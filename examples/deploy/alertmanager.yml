@@ -28,17 +28,17 @@ route:
       # Don't raise this. Alertmanager misses a resolution during a silence and mistakes that server's next crash for
       # the old one, so the new crash pages only when the notification is repeated.
       repeat_interval: 15m
-    # These warnings need attention although every server is online: a missing route or gateway link (META_104), a
-    # replica that is down or missing messages (META_107), and lost messages (META_109). If the last two are
-    # critical, the first route has already taken them.
-    - matchers: ['alertname=~"META_(104|107|109)"']
+    # These warnings need attention although every peer is online: a removed server (META_007), a missing route or
+    # gateway link (META_104), a replica that is down or missing messages (META_107), and lost messages (META_109).
+    # If the last two are critical, the first route has already taken them.
+    - matchers: ['alertname=~"META_(007|104|107|109)"']
       receiver: notice
       group_by: [alertname, system, group]
       group_wait: 1s
       group_interval: 35s
       repeat_interval: 24h
     # The same warnings from the rules, in case you run no forwarder.
-    - matchers: ['alertname="MetawatchIncident"', 'check=~"META_(104|107|109)"']
+    - matchers: ['alertname="MetawatchIncident"', 'check=~"META_(007|104|107|109)"']
       receiver: notice
       group_by: [job, check]
       group_wait: 1s
@@ -53,5 +53,5 @@ receivers:
   - name: notice
     webhook_configs:
       - url: http://127.0.0.1:5001/
-        # META_109 also resolves if the messages haven't been restored.
+        # META_007 and META_109 also resolve if nothing has been repaired.
         send_resolved: false
