@@ -11,7 +11,7 @@
 #
 #   WAIT=600              timeout for each step, in seconds
 #   STRICT=1              refuse to restart a server that holds R1 or R2 streams or consumers,
-#                         or more messages of a stream than every other replica
+#                         or more messages of a stream than every other replica, even unneeded ones
 #   KEEP_MESSAGES=0       accept that a restart loses messages, as in R1 streams with memory storage
 #   IGNORE='LAB APP/TMP'  accounts and streams that may lose their quorum or their messages
 #   ACCEPT_DIFFERENCE='APP/EVENTS'

@@ -48,7 +48,12 @@ spec:
           # The probe must fail before a restarted server becomes ready, which the chart allows after 10 s.
           readinessProbe:
             exec:
-              # If you have leaf nodes in other JetStream domains, add --group DOMAIN.
+              # This also fails while a restart would lose messages, as with an R1 memory stream. Flags that you can add:
+              #   --group=DOMAIN                      if you have leaf nodes in other JetStream domains
+              #   --ignore=ACCOUNT/STREAM             this stream may lose its messages or its quorum
+              #   --keep-messages=false               accept every loss that a restart is known to cause
+              #   --accept-difference=ACCOUNT/STREAM  nobody needs the extra messages of this stream's fullest replica
+              #   --next-version=2.14.5               to leave nats-server 2.12.14 or 2.14.4; change its image first
               command: [/metawatch, ok-to-stop, --any]
             periodSeconds: 5
             timeoutSeconds: 10
