@@ -132,7 +132,10 @@ pub(crate) fn forbidding<'a>(
             // Servers that cannot write must be restarted one at a time, so META_107 doesn't block a stop
             // that repairs one of them. This also applies to a server that has since gone offline, and so
             // appears in its own alert but no longer in META_107.
-            None if alert.check == "META_107" => !is_a_repair,
+            // Without write errors, it names no servers, and `ok-to-stop` judges those streams by itself.
+            None if alert.check == code::META_107 => {
+                !is_a_repair && serious().any(|it| !it.peers().is_empty())
+            }
             None => peers.is_empty() || !peers.is_subset(stopping),
             // A server that has a critical alert may be stopped for repair even if other servers have one
             // too. Disks tend to fill on all servers at once, and some server has to be stopped first to get
@@ -191,6 +194,8 @@ mod tests {
             ("META_103", ""),
             ("META_107+s1+s2", "12"),
             ("META_107 META_001/s2", "2"),
+            ("META_107 META_001/s5", "5"),
+            ("META_107", "12345"),
             ("META_002", ""),
             ("META_001/s5", "12345"),
             ("META_001/s2", "2"),

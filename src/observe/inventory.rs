@@ -169,6 +169,9 @@ pub(crate) struct ReplicaHost {
     /// When the peer returned with such a version, for as long as it may still empty its streams.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) returned_ns: Option<i64>,
+    /// When a file stream was found to be emptied on this process, whose store may therefore not be persistent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) emptied_ns: Option<i64>,
 }
 
 /// Asset names by parent: streams by account, or consumers by stream.

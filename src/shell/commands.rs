@@ -90,7 +90,7 @@ pub(crate) enum Action {
     /// List the streams and consumers that are unavailable or degraded
     #[command(display_order = 5, after_help = impact::HELP)]
     Impact(impact::ImpactArgs),
-    /// Check whether servers can be stopped without losing a quorum
+    /// Check whether servers can be stopped without losing a quorum or messages
     #[command(display_order = 6, after_help = ok_to_stop::HELP)]
     OkToStop(ok_to_stop::StopArgs),
     /// List open and closed incidents with their time, duration, cause and impact

@@ -162,7 +162,8 @@ impl<'a> StopReport<'a> {
             _ => format!("{} in {}", it.asset, it.group),
         };
         // If a difference blocks the stop, the next step says what to do.
-        let blocks = self.decision.changing.iter().any(|it| it.may_have_holes);
+        let blocks = self.decision.changing.iter().any(|it| it.may_have_holes)
+            || self.decision.blocking.iter().any(|it| it.has_gap);
         let differing = (!diverged.is_empty() && !blocks).then(|| {
             let mut names = diverged.iter().take(DIFFERING_MAX).map(name).collect::<Vec<_>>().join(", ");
             if diverged.len() > DIFFERING_MAX {
@@ -193,6 +194,7 @@ impl<'a> StopReport<'a> {
             (Some(RestartLoss::Redeclared), _) => {
                 ". It LOSES ITS MESSAGES if an application declares it again"
             }
+            (Some(RestartLoss::EmptyStore), _) => ". It LOSES ITS MESSAGES if its store is not persistent",
         };
         match asset.replicas {
             1 if quorum.because.is_empty() => format!("{name}: it has only one replica{loss}"),

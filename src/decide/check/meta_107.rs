@@ -143,12 +143,6 @@ impl<'a> GroupInventory<'a> {
         (is_down || self.cannot_write(placement).any(has_error)) && placement.totals().0 > 0
     }
 
-    /// Returns the servers whose restart may repair these streams, so that the alert must not forbid it.
-    fn suspects(&self, placement: &Placement) -> BTreeSet<PeerId> {
-        let stopped: BTreeSet<PeerId> = self.online_with(placement, |state| !state.votes()).collect();
-        if stopped.is_empty() { placement.members.clone() } else { stopped }
-    }
-
     /// Whether it is certain that no stream has a critical fault. A peer that could not write
     /// must be back online first.
     fn rules_out_critical(&self) -> bool {
@@ -255,9 +249,6 @@ impl<'a> GroupInventory<'a> {
             let cause = self.brief_cause(&due_to, has_error);
             result.brief_words = vec![format!("{assets}: {cause}"), cause];
         }
-        let unexplained =
-            broken.iter().filter(|it| self.is_critical(it) && self.cannot_write(it).next().is_none());
-        let due_to: BTreeSet<PeerId> = unexplained.flat_map(|it| self.suspects(it)).chain(due_to).collect();
         CheckResult { due_to: due_to.into_iter().collect(), ..result }
     }
 

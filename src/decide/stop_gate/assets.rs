@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision};
 use super::members::RemainingQuorum;
 use super::members::{absence, is_out};
+use super::restart_loss::emptied_server;
 use super::snapshots::GroupSnapshots;
 use super::stopped_streams::stopped_streams;
 use super::{KnownGaps, REPLICATED, RestartLoss, StopRequest, Upgrade};
@@ -57,6 +58,8 @@ impl DecisionList {
 struct AssetEvidence<'a> {
     group: &'a GroupView,
     snapshots: &'a GroupSnapshots,
+    /// Whether another server has come back with an emptied store.
+    doubts_store: bool,
 }
 
 impl AssetDecision {
@@ -66,8 +69,10 @@ impl AssetDecision {
         group: &GroupView,
         snapshots: &GroupSnapshots,
     ) -> Self {
-        let evidence = AssetEvidence { group, snapshots };
-        let mut decision = GateDecision { upgrade: Upgrade::of(group), ..GateDecision::default() };
+        let emptied_server = emptied_server(group, snapshots, &stopping);
+        let evidence = AssetEvidence { group, snapshots, doubts_store: emptied_server.is_some() };
+        let mut decision =
+            GateDecision { upgrade: Upgrade::of(group), emptied_server, ..GateDecision::default() };
         let (mut uncounted, mut new_streams, mut gaps) = (BTreeSet::new(), 0, KnownGaps::default());
         let mut cannot_write: BTreeSet<PeerId> =
             stopping.iter().copied().filter(|peer| snapshots.cannot_write(*peer).is_some()).collect();
@@ -207,7 +212,7 @@ struct RemainingReplicas<'a> {
     /// A stopping server that persistently has more messages than every remaining in-sync replica, unless nobody
     /// needs them.
     fullest: Option<PeerId>,
-    server_bug: Option<RestartLoss>,
+    loss_at_start: Option<RestartLoss>,
     /// The higher last sequence that a watcher has seen. It will page once it has confirmed the loss.
     fallen_from: Option<u64>,
 }
@@ -282,7 +287,7 @@ impl<'a> RemainingReplicas<'a> {
                 || is_a_repair(asset, evidence.group, &going, &staying, is_at_stake),
             stops_only_replicas_with_gaps,
             fullest,
-            server_bug: RestartLoss::by_server_bug(stop, asset, evidence.group, &going),
+            loss_at_start: RestartLoss::at_start(stop, asset, evidence.group, &going, evidence.doubts_store),
             fallen_from: evidence.snapshots.inventory.as_ref().and_then(|it| it.fallen_from(asset)),
             staying,
         }
@@ -291,7 +296,7 @@ impl<'a> RemainingReplicas<'a> {
     fn list(&self, stop: &StopRequest) -> Option<DecisionList> {
         match self.list_by_states(stop) {
             Some(DecisionList::Blocking) => Some(DecisionList::Blocking),
-            _ if self.server_bug.is_some() => Some(DecisionList::Blocking),
+            _ if self.loss_at_start.is_some() => Some(DecisionList::Blocking),
             _ if self.fallen_from.is_some() => Some(DecisionList::Changing),
             // A file stream accepts no writes while it is interrupted, so its fullest replica returns as it was.
             Some(DecisionList::Interrupted) if !self.asset.in_memory => Some(DecisionList::Interrupted),
@@ -372,7 +377,7 @@ impl<'a> RemainingReplicas<'a> {
             )
         });
         let because = because.into_iter().chain(membership).chain(fallen).collect();
-        let loss = loses_messages.then_some(RestartLoss::OnlyCopyInMemory).or(self.server_bug);
+        let loss = loses_messages.then_some(RestartLoss::OnlyCopyInMemory).or(self.loss_at_start);
         let online = asset.members(|state| state != ReplicaState::Offline).count();
         AssetQuorum {
             asset: AffectedAsset::new(asset.key, &evidence.snapshots.earlier.accounts, size, online),

@@ -70,6 +70,9 @@ pub(crate) struct GateDecision {
     /// How far the servers are with an upgrade to nats-server 2.15, which can stall the scaling of a stream.
     #[serde(skip)]
     pub(crate) upgrade: Option<Upgrade>,
+    /// The server behind [`RestartLoss::EmptyStore`].
+    #[serde(skip)]
+    pub(crate) emptied_server: Option<String>,
     /// The shortened server names for display. Empty if a server was not found, so that the suggested names
     /// are printed in full.
     #[serde(skip)]
@@ -225,6 +228,7 @@ impl GateDecision {
         extend(&mut self.alerts, other.alerts, |it| (it.check.clone(), it.group.clone(), it.peer.clone()));
         extend(&mut self.doomed, other.doomed, |it| it.server.clone());
         self.upgrade = self.upgrade.take().max(other.upgrade);
+        self.emptied_server = self.emptied_server.take().or(other.emptied_server);
         extend(&mut self.unknown, other.unknown, String::clone);
         extend(&mut self.notes, other.notes, String::clone);
         extend(&mut self.diverged, other.diverged, |it| identity(&it.group, &it.asset));

@@ -1,7 +1,10 @@
 //! The ways in which a restart loses messages although every quorum holds.
 
+use std::collections::BTreeSet;
+
 use super::StopRequest;
 use super::members::members;
+use super::snapshots::GroupSnapshots;
 use crate::base::name::PeerId;
 use crate::observe::replication::{JudgedAsset, JudgedReplica, ReplicaState};
 use crate::observe::view::{GroupView, PeerView};
@@ -18,15 +21,19 @@ pub(crate) enum RestartLoss {
     Interest,
     /// The server's version empties an R1 stream that an application has declared again.
     Redeclared,
+    /// Another server has come back with an emptied file stream, so this one's store may not be persistent either.
+    EmptyStore,
 }
 
 impl RestartLoss {
-    /// Returns the loss that a bug in nats-server causes when the `going` replicas start again.
-    pub(super) fn by_server_bug(
+    /// Returns the loss that the `going` replicas risk when they start again. `doubts_store` is whether
+    /// [`emptied_server`] has found one.
+    pub(super) fn at_start(
         stop: &StopRequest,
         asset: &JudgedAsset<'_>,
         group: &GroupView,
         going: &[(PeerId, JudgedReplica)],
+        doubts_store: bool,
     ) -> Option<Self> {
         if !stop.keep_messages || asset.key.consumer.is_some() {
             return None;
@@ -40,11 +47,23 @@ impl RestartLoss {
             let drops_messages = asset.in_memory && asset.has_interest;
             versions.next().filter(|_| drops_messages).map(|_| Self::Interest)
         } else {
-            let is_emptied =
-                !asset.in_memory && asset.has_messages && versions.flatten().any(deletes_redeclared_streams);
-            is_emptied.then_some(Self::Redeclared)
+            let version = versions.next().filter(|_| !asset.in_memory && asset.has_messages)?;
+            let is_redeclared = version.is_some_and(deletes_redeclared_streams);
+            is_redeclared.then_some(Self::Redeclared).or(doubts_store.then_some(Self::EmptyStore))
         }
     }
+}
+
+/// Returns a server that has come back with an emptied file stream, unless one of the `stopping` servers has too. Only
+/// their restart can show that the cause is gone.
+pub(super) fn emptied_server(
+    group: &GroupView,
+    snapshots: &GroupSnapshots,
+    stopping: &BTreeSet<PeerId>,
+) -> Option<String> {
+    let (inventory, now_ns) = (snapshots.inventory.as_ref()?, snapshots.earlier.began.wall_ns());
+    let emptied = || members(group).filter(|peer| inventory.came_back_empty(peer, now_ns));
+    emptied().next().filter(|_| !emptied().any(|peer| stopping.contains(&peer.id))).map(PeerView::label)
 }
 
 /// The state of a meta group that has servers older than 2.15. Scaling up a stream on such a server stalls while a

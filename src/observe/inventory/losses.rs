@@ -116,6 +116,12 @@ impl MessageLoss {
         self.named.iter().any(|stream| stream.in_files)
     }
 
+    /// Whether a file stream has lost all its messages, and this server hosts one of the affected streams.
+    pub(super) fn has_emptied(&self, run: &Name) -> bool {
+        let is_emptied = |it: &LostStream| it.in_files && it.sequences.is_some_and(|(_, after)| after == 0);
+        self.runs.contains(run) && self.named.iter().any(is_emptied)
+    }
+
     pub(crate) fn has_orphans(&self) -> bool {
         self.named.iter().any(|stream| stream.was_orphan)
     }

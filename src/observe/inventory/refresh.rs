@@ -366,6 +366,11 @@ impl<'a> InventoryBuilder<'a> {
                 refresh.unsafe_version(peer).is_some() && between(*ns, self.now_ns) < BROKEN_AFTER
             }),
             unsafe_version,
+            emptied_ns: self
+                .loss
+                .has_emptied(&server.run)
+                .then_some(self.now_ns)
+                .or(earlier.and_then(|it| it.emptied_ns)),
             run,
         }
     }

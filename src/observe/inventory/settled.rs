@@ -1,11 +1,16 @@
 //! Whether a watcher has finished checking the streams for losses. A command sees only the present, in which a stream
 //! that a restart has emptied looks healthy, so it must not say OK before the watcher has compared.
 
+use std::time::Duration;
+
 use super::{Inventory, LOSS_SHOWN, MessageLoss};
 use crate::base::name::PeerId;
 use crate::base::stamp::between;
 use crate::observe::replication::JudgedAsset;
 use crate::observe::view::{Answer, GroupView, PeerView};
+
+/// How long an emptied store puts the others in doubt. That leaves time to roll back, but lets a replaced disk expire.
+const EMPTIED_STORE_COUNTS: Duration = Duration::from_secs(24 * 3600);
 
 /// Why an inventory doesn't rule out that the servers are losing streams or messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +50,12 @@ impl Inventory {
         running.all(|peer| self.measured(peer).is_some())
             && self.placements.iter().all(|placement| placement.condition.is_healthy())
             && self.doubt(group, now_ns).is_none()
+    }
+
+    /// Whether the peer has lately come back with an emptied file stream, and has not been restarted since.
+    pub(crate) fn came_back_empty(&self, peer: &PeerView, now_ns: i64) -> bool {
+        let found = self.measured(peer).and_then(|host| host.emptied_ns);
+        found.is_some_and(|ns| between(ns, now_ns) < EMPTIED_STORE_COUNTS)
     }
 
     /// Returns the message losses that are recent enough to report, oldest first.

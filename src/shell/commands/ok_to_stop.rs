@@ -30,7 +30,7 @@ Exit codes:
      able to store messages. A quorum of current peers remains for the meta
      group and for every stream and durable consumer with three or more
      replicas. As far as the servers' message counts show, those peers have
-     every needed message, and the restart itself loses none
+     every needed message, and the restart is not known to lose any
   2  not OK to stop: one of these conditions is not met, or a running watcher
      has a critical alert about another server in the same meta group,
      or about lost messages

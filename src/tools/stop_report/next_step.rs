@@ -33,6 +33,7 @@ pub(super) fn all(stop: &StopRequest, decision: &GateDecision) -> impl Iterator<
         loses(RestartLoss::OnlyCopyInMemory).then(|| scale_up(decision.upgrade.as_ref())),
         loses(RestartLoss::Interest).then(|| interest.to_owned()),
         loses(RestartLoss::Redeclared).then(|| install_new_version(stop)),
+        decision.emptied_server.as_deref().filter(|_| loses(RestartLoss::EmptyStore)).map(check_volumes),
         accept_difference(decision),
     ];
     steps.into_iter().flatten()
@@ -46,6 +47,13 @@ fn save_streams(DoomedServer { server, removed }: &DoomedServer) -> String {
             "Save the streams of {server} before you correct its configuration. Follow `metawatch explain standalone`."
         )
     }
+}
+
+fn check_volumes(server: &str) -> String {
+    format!(
+        "{server} came back with an emptied stream, and the next server may too. Make sure that `store_dir` is on a \
+         persistent volume everywhere, and then restart {server} first. This refusal also ends a day after the loss."
+    )
 }
 
 fn step_down_to(server: &str) -> String {

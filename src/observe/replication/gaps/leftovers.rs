@@ -47,6 +47,18 @@ impl Pair<'_> {
                 has_received && (backlog.ack_pending == 0 || is_acking)
             })
         };
-        stream.settings.retention != Retention::Limits && stream.durable_consumers.iter().all(has_passed)
+        let is_all_awaited = match stream.settings.retention {
+            Retention::Limits => false,
+            Retention::Interest => true,
+            // A work queue keeps the messages that match no consumer for a later one, and they stay at its front.
+            Retention::WorkQueue => {
+                let fronts =
+                    self.samples.iter().filter_map(|it| it.replicas.get(&self.peer)).map(|it| it.front());
+                stream.durable_consumers.iter().any(|name| !stream.consumer_filters.contains_key(name))
+                    || own.messages == 0
+                    || fronts.chain([self.listed[1].0.front()]).any(|front| front > own.front())
+            }
+        };
+        is_all_awaited && stream.durable_consumers.iter().all(has_passed)
     }
 }

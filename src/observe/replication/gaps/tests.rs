@@ -349,8 +349,14 @@ fn fullest_replica_may_stop_only_if_nobody_needs_its_messages() {
         drained(cluster);
         cluster.assets.insert("S/watch".to_owned(), vec![2]);
     };
+    let filtered_queue: Edit = |cluster| {
+        cluster.change_all("S", "/config/retention", "workqueue");
+        cluster.change_all("S", "/consumer_detail/0/config/filter_subject", "mail");
+    };
     // The verdicts are those without and with `--strict`.
-    let cases: [(&str, Edit, Counts, [Safety; 2]); 10] = [
+    let cases: [(&str, Edit, Counts, [Safety; 2]); 12] = [
+        ("its workers have emptied a work queue", filtered_queue, keeps_8, [Safe, Unknown]),
+        ("some wait for a future worker", filtered_queue, |_| [3, 8, 3].map(|it| [1, 900, it]), [Unknown; 2]),
         (
             "purged revisions",
             bucket,

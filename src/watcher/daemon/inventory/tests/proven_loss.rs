@@ -129,3 +129,26 @@ fn crash_advice_starts_with_the_upgrade_only_for_an_endangered_stream() {
     assert_eq!(page("2.14.4", &[("ON1", &[1]), ("ALL", &[1, 2, 3])]), (false, false));
     assert_eq!(page("2.14.11", &SINGLES), (false, false));
 }
+
+/// The guard retries for as long as it takes, so the end of the page must not let the rollout continue.
+#[test]
+fn empty_store_blocks_other_sole_copies_until_a_restart_keeps_its_streams() {
+    let after_the_page = |kept: u64| {
+        let mut watcher = watching_files("2.15.4", &SINGLES);
+        watcher.cluster.restarts.push(3);
+        watcher.cluster.store(3, "ON3", [kept.min(1), kept, kept]);
+        assert_eq!(severities_of("META_109", &watcher.run(700)), ["firing critical", "resolved critical"]);
+        watcher
+    };
+    let mut watcher = after_the_page(0);
+    let (safety, text) = watcher.ok_to_stop(&stop(2));
+    assert!(safety == Safety::Unsafe && text.contains("s3 came back with an emptied stream"), "{text}");
+    for request in [stop(3), StopRequest { keep_messages: false, ..stop(2) }] {
+        assert_eq!(watcher.ok_to_stop(&request).0, Safety::Safe);
+    }
+    watcher.cluster.restarts.push(3);
+    watcher.run(10);
+    assert_eq!(watcher.ok_to_stop(&stop(2)).0, Safety::Safe);
+    // A power failure costs only the latest messages, which says nothing about the volumes.
+    assert_eq!(after_the_page(900).ok_to_stop(&stop(2)).0, Safety::Safe);
+}

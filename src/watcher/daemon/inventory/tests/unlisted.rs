@@ -84,6 +84,8 @@ fn stream_that_fails_to_load_pages_only_if_it_is_unavailable() {
         assert_eq!(severities_of("META_107", &watcher.run(20)), [""; 0]);
         assert_eq!(severities_of("META_107", &watcher.run(30)), [severity]);
         assert_eq!([1, 3].map(|it| watcher.ok_to_stop(&stop(it)).0), [Safety::Unsafe, Safety::Safe]);
+        let ignoring = StopRequest { ignore: vec![format!("APP/{stream}")], ..stop(1) };
+        assert_eq!(watcher.ok_to_stop(&ignoring).0, Safety::Safe);
         // The page must outlast the stop for the repair.
         watcher.cluster.dead.insert(3);
         assert!(!severities_of("META_107", &watcher.run(20)).concat().contains("resolved"));
