@@ -56,7 +56,7 @@ async def restore_after_the_start(operator: Operator, is_partial: bool = False) 
     await fail_and_save(operator, ("s3",))
     for stream in r1_streams:
         stream.is_paused = True
-    await operator.gate("s3 --keep-messages")
+    await operator.gate("s3")
     # The consumers' files reach the disk but the messages don't, which leaves the consumers ahead.
     await repair(operator, "s3", tuple(f"jetstream/APP/streams/{stream.name}/obs" for stream in damaged))
     await finish(operator)
@@ -89,7 +89,7 @@ async def restore_beside_publishers(operator: Operator) -> None:
     async with busy(operator) as traffic:
         await fail_and_save(operator, ("s3",))
         traffic.keys = KEYS // 2
-        await operator.gate("s3 --keep-messages")
+        await operator.gate("s3")
         await repair(operator, "s3", ())
         await application.writes_again()
         await finish(operator)
@@ -141,7 +141,7 @@ async def restore_with_bad_archives(operator: Operator) -> None:
     await expect(True, last)
     await servers.run("tar -C s3 -czf no-blocks --exclude 'LIMITS_file_1/msgs/*' jetstream")
     await servers.run("tar -C s3 -czf no-directory --exclude JOBS_file_3 jetstream")
-    await operator.gate("s3 --keep-messages")
+    await operator.gate("s3")
     await servers.stop("s3")
     await asyncio.to_thread(Disk(servers.store("s3")).repair)
     await expect(False, save, "CUT=1024")
@@ -205,7 +205,7 @@ async def rejoin_after_a_removal(operator: Operator) -> None:
     async with operator.protecting_interest_streams():
         saved = (servers.store("s3") / "jetstream").rename(servers.folder / "saved")
         await servers.start("s3")
-        await operator.gate("--any", 300 + TIMEOUT)
+        await operator.await_catch_up(300 + TIMEOUT)
     for name in ARCHIVES:
         [directory] = saved.glob(f"*/streams/{name}")
         if len(await later_messages(operator, name, str(directory))) != ARCHIVED:

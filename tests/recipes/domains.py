@@ -79,7 +79,7 @@ async def remove_dead_peers_in_both_domains(operator: Operator) -> None:
         async with operator.protecting_interest_streams():
             await operator.raise_surviving_consumers("s3")
             await request(hub, "$JS.API.SERVER.REMOVE", '{"peer":"s3"}')
-            await operator.gate("--any")
+            await operator.await_catch_up()
         await operator.restore_consumers()
         await expect_peers(edge, *ALL)
         await edge.stop("s2", signal.SIGKILL)
@@ -102,7 +102,7 @@ async def evacuate_beside_a_leaf_domain(operator: Operator) -> None:
         await operator.gate("s3 --strict --group hub")
         await hub.stop("s3")
         await request(hub, "$JS.API.SERVER.REMOVE", '{"peer":"s3"}')
-        await operator.gate("--any")
+        await operator.await_catch_up()
         await expect_peers(edge, *ALL)
 
 
@@ -119,7 +119,7 @@ async def add_a_domain(operator: Operator) -> None:
         return True
 
     async with operator.protecting_interest_streams(), operator.protecting_consumers():
-        await operator.gate("--any --keep-messages")
+        await operator.gate("--any")
         servers.domain = "hub"
         for name in ALL:
             await servers.stop(name)
@@ -127,7 +127,7 @@ async def add_a_domain(operator: Operator) -> None:
             # A leader can still list the stopped process as current for a few seconds.
             await asyncio.sleep(30)
             await until("every stream and consumer has a leader and current replicas", are_all_current)
-        await operator.gate("--any")
+        await operator.await_catch_up()
 
 
 DOMAIN_RECIPES = {

@@ -38,7 +38,7 @@ async def recreate(operator: Operator, stream: Stream, backup: str) -> None:
     await servers.insist("nats stream add --config stream.json --replicas 1")
     server = await leader_of(operator, stream)
     messages = f"{server}/jetstream/APP/streams/{stream.name}/msgs"
-    await operator.gate(f"{server} --keep-messages")
+    await operator.gate(server)
     await servers.stop(server)
     await servers.run(f"mv {messages} {backup}/replaced && cp -a {backup}/msgs {messages}")
     await servers.start(server)
@@ -58,7 +58,7 @@ async def recreate(operator: Operator, stream: Stream, backup: str) -> None:
 async def scale_down(operator: Operator, stream: Stream) -> None:
     await operator.edit_one(stream.name, "--replicas 1")
     server = await leader_of(operator, stream)
-    await operator.gate(f"{server} --keep-messages")
+    await operator.gate(server)
     await operator.servers.stop(server)
     await operator.servers.start(server)
     if stream.kind == "SWITCHED":

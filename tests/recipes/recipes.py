@@ -49,10 +49,26 @@ class Operator:
         ignored = " ".join(f"--ignore {name}" for name in self.unprotected())
         await self.servers.run(f"metawatch ok-to-stop {arguments} --wait {seconds}s {ignored}")
 
+    async def await_catch_up(self, seconds: int = TIMEOUT) -> None:
+        """No stop follows, so it doesn't matter what a restart would lose."""
+        await self.gate("--any --keep-messages=false", seconds)
+
+    async def expect_refusal(self, arguments: str, text: str) -> None:
+        """Waits through "cannot tell" and other refusals for one with this text, and fails at any OK."""
+
+        async def refuses() -> bool:
+            is_allowed, answer = await self.servers.attempt(f"metawatch ok-to-stop {arguments}")
+            if is_allowed:
+                raise Failed(answer)
+            return "NOT OK" in answer and text in answer
+
+        await until(f"`ok-to-stop {arguments}` refuses with {text!r}", refuses, 60)
+
     async def named(self, key: str) -> list[Stream]:
         """Returns the protected streams that the gate's answer has in this list."""
         ignored = " ".join(f"--ignore {name}" for name in self.unprotected())
-        _, answer = await self.servers.attempt(f"metawatch ok-to-stop --any --format json {ignored} 2>/dev/null")
+        ask = f"metawatch ok-to-stop --any --keep-messages=false --format json {ignored}"
+        _, answer = await self.servers.attempt(f"{ask} 2>/dev/null")
         names = {entry["stream"] for entry in json.loads(answer)[key]}
         return [stream for stream in self.streams() if stream.name in names]
 
@@ -130,7 +146,7 @@ class Operator:
 
     async def expect_equal_replicas(self) -> None:
         async def are_equal() -> bool:
-            await self.gate("--any")
+            await self.await_catch_up()
             return not await self.named("differing")
 
         await until("the gate names no stream whose replicas differ", are_equal)
@@ -237,7 +253,7 @@ class Operator:
 
         await self.edit_one(name, "--replicas 3")
         await self.raise_consumers(name)
-        await self.gate("s3")
+        await self.gate("s3 --keep-messages=false")
         if f"APP/{name}" in self.unprotected():
             # The gate has ignored this stream, and each step-down would interrupt its catch-up.
             last_seq = (await self.application.insist(f"STREAM.INFO.{name}"))["state"]["last_seq"]
@@ -253,13 +269,13 @@ class Operator:
                 raise Failed(f"{name} has lost messages")
 
     @contextlib.asynccontextmanager
-    async def protecting_interest_streams(self) -> AsyncIterator[None]:
+    async def protecting_interest_streams(self, keeps_stores: bool = False) -> AsyncIterator[None]:
         for stream in self.streams("PAUSED"):
             stream.is_paused = True
         for stream in self.streams("SWITCHED"):
             await self.switch_to_limits(stream)
         # Until the next snapshot of the meta group, a server that replays its log creates them with interest retention.
-        await asyncio.sleep(SNAPSHOT_WAIT)
+        await asyncio.sleep(0 if keeps_stores else SNAPSHOT_WAIT)
         yield
         await self.edit(self.streams("SWITCHED"), "--retention interest")
         for stream in self.streams("PAUSED"):
@@ -346,7 +362,7 @@ class Operator:
         async with self.protecting_interest_streams():
             for stream in self.streams("SWITCHED"):
                 await self.copy_from("s1", stream)
-            await self.gate("--any")
+            await self.await_catch_up()
 
     async def await_new_replicas(self) -> None:
         async def none_is_behind() -> bool:
@@ -368,16 +384,20 @@ class Operator:
             await self.servers.start(name)
 
 
-async def rolling_restart(operator: Operator) -> None:
+async def run_restart_script(operator: Operator, ignored: list[str]) -> None:
     script = Path(__file__).resolve().parents[2] / "examples/deploy/rolling-restart.sh"
-    variables = f"WAIT={TIMEOUT} IGNORE='{' '.join(operator.unprotected())}'"
-    async with operator.protecting_interest_streams(), operator.protecting_consumers():
-        supervisors = [asyncio.create_task(operator.servers.supervise(name)) for name in ALL]
-        try:
-            await operator.servers.run(f"""{variables} {script} 'kill -USR2 "$(cat "$1.pid")"' s1 s2 s3""")
-        finally:
-            for supervisor in supervisors:
-                supervisor.cancel()
+    variables = f"WAIT={TIMEOUT} IGNORE='{' '.join(ignored)}'"
+    supervisors = [asyncio.create_task(operator.servers.supervise(name)) for name in ALL]
+    try:
+        await operator.servers.run(f"""{variables} {script} 'kill -USR2 "$(cat "$1.pid")"' s1 s2 s3""")
+    finally:
+        for supervisor in supervisors:
+            supervisor.cancel()
+
+
+async def rolling_restart(operator: Operator) -> None:
+    async with operator.protecting_interest_streams(keeps_stores=True), operator.protecting_consumers():
+        await run_restart_script(operator, operator.unprotected())
 
 
 async def start_after_a_crash(operator: Operator) -> None:
@@ -385,11 +405,11 @@ async def start_after_a_crash(operator: Operator) -> None:
     await operator.application.writes_again()
     await operator.servers.start("s3")
     # It starts with the retention that it knew, so its replicas in memory can only be rebuilt afterwards.
-    async with operator.protecting_interest_streams(), operator.protecting_consumers():
-        await operator.gate("s3 --keep-messages")
+    async with operator.protecting_interest_streams(keeps_stores=True), operator.protecting_consumers():
+        await operator.gate("s3")
         await operator.servers.stop("s3")
         await operator.servers.start("s3")
-        await operator.gate("--any")
+        await operator.await_catch_up()
 
 
 async def continue_a_stopped_process(operator: Operator) -> None:
@@ -398,7 +418,7 @@ async def continue_a_stopped_process(operator: Operator) -> None:
     # After about 90 s, the other servers close their routes to it.
     await asyncio.sleep(110)
     process.send_signal(signal.SIGCONT)
-    await operator.gate("--any")
+    await operator.await_catch_up()
 
 
 async def start_with_an_empty_store(operator: Operator) -> None:
@@ -407,7 +427,7 @@ async def start_with_an_empty_store(operator: Operator) -> None:
     await operator.application.writes_again()
     async with operator.protecting_interest_streams():
         await operator.servers.start("s3")
-        await operator.gate("--any")
+        await operator.await_catch_up()
 
 
 async def start_with_two_empty_stores(operator: Operator) -> None:
@@ -417,7 +437,7 @@ async def start_with_two_empty_stores(operator: Operator) -> None:
         for name in dead:
             shutil.rmtree(operator.servers.store(name))
             await operator.servers.start(name)
-        await operator.gate("--any")
+        await operator.await_catch_up()
 
 
 async def recover_from_one_store(operator: Operator) -> None:
@@ -491,12 +511,12 @@ async def rebuild_a_replica(operator: Operator) -> None:
         for start in ("nats server stream-check", "du -sh"):
             if mqtt not in await servers.run(rebuild_command(start, account, mqtt)):
                 raise Failed(f"{start} does not show {mqtt}")
-        await operator.gate("s3 --keep-messages")
+        await operator.gate("s3")
         await servers.stop("s3")
         for name in (mqtt, *(stream.name for stream in operator.streams() if stream.storage == "file")):
             await servers.run(rebuild_command("mv", account, name))
         await servers.start("s3")
-        await operator.gate("--any")
+        await operator.await_catch_up()
 
 
 async def drop_stale_voters(operator: Operator) -> None:
@@ -505,7 +525,7 @@ async def drop_stale_voters(operator: Operator) -> None:
         await operator.expect_equal_replicas()
         async with operator.protecting_consumers():
             await operator.scale_down_and_up()
-        await operator.gate("--any")
+        await operator.await_catch_up()
 
 
 async def shrink(operator: Operator) -> None:
@@ -533,7 +553,7 @@ async def begin_with_leftovers(operator: Operator) -> list[Stream]:
     if any(stream not in differing for stream in streams):
         raise Failed("the gate does not name the streams with leftovers")
     await asyncio.gather(*map(operator.move_consumers_to_fullest, streams + operator.streams("QUEUE")))
-    await operator.gate("--any")
+    await operator.await_catch_up()
     return streams
 
 
@@ -547,7 +567,7 @@ async def purge_before_the_switch(operator: Operator) -> None:
             await operator.purge_leftovers(stream)
         await operator.expect_equal_replicas()
         await operator.remove_s3()
-        await operator.gate("--any")
+        await operator.await_catch_up()
 
 
 async def retire_with_leftovers(operator: Operator, repair: Callable[[Operator, Stream], Awaitable[None]]) -> None:
@@ -559,7 +579,7 @@ async def retire_with_leftovers(operator: Operator, repair: Callable[[Operator, 
             await repair(operator, stream)
         await operator.expect_equal_replicas()
         await operator.remove_s3()
-        await operator.gate("--any")
+        await operator.await_catch_up()
 
 
 async def remove_a_dead_peer(operator: Operator) -> None:
@@ -571,7 +591,7 @@ async def remove_a_dead_peer(operator: Operator) -> None:
         async with operator.protecting_interest_streams():
             await operator.raise_surviving_consumers("s3")
             await operator.servers.insist("nats server cluster peer-remove s3 --force", "admin")
-            await operator.gate("--any")
+            await operator.await_catch_up()
         await operator.restore_consumers()
 
 
@@ -588,7 +608,7 @@ async def remove_two_dead_peers(operator: Operator) -> None:
         await operator.application.writes_again()
         if operator.streams(replicas=5):
             await operator.lower_to_three(holders=3)
-        await operator.gate("--any")
+        await operator.await_catch_up()
         await operator.restore_consumers()
 
 
@@ -600,7 +620,7 @@ async def retire(operator: Operator) -> None:
         for name in (*ARCHIVES, *(stream.name for stream in operator.streams(replicas=1))):
             await operator.move_off_s3(name)
         await operator.remove_s3()
-        await operator.gate("--any")
+        await operator.await_catch_up()
     await operator.expect_archives()
 
 
@@ -616,13 +636,13 @@ async def evacuate(operator: Operator) -> None:
         await operator.servers.run("nats server cluster evacuate s3 --force")
         await until("s3 holds no stream", is_empty)
         await operator.remove_s3()
-        await operator.gate("--any")
+        await operator.await_catch_up()
     await operator.expect_archives()
 
 
 async def step_down(operator: Operator) -> None:
     await operator.servers.insist("nats server cluster step-down", "admin")
-    await operator.gate("--any")
+    await operator.await_catch_up()
 
 
 async def bring_back_a_quorum(operator: Operator) -> None:
@@ -662,7 +682,7 @@ async def rescue(operator: Operator) -> None:
         operator.servers.reload_routes(("s1", "s4", "s5"))
         for name in ("s4", "s5"):
             await operator.servers.start(name)
-        await operator.gate("--any")
+        await operator.await_catch_up()
 
 
 async def recreate_consumers(operator: Operator) -> None:
@@ -737,7 +757,7 @@ async def give_the_names_back(operator: Operator) -> list[str]:
     operator.application.forget()
     for stream in operator.streams():
         stream.is_paused = False
-    await operator.gate("--any")
+    await operator.await_catch_up()
     return dead
 
 

@@ -1,7 +1,8 @@
 """Upgrades a cluster off nats-server 2.12.14 or 2.14.4, while an application keeps declaring its streams again.
 
-As the manual says, each server stops only after its binary has been replaced. It stays down until the others have
-taken a meta snapshot, from which it then catches up. With the same binary as OLD and NEW, the R1 streams are emptied.
+Plain `ok-to-stop` must refuse the server of the R1 streams. As that refusal says, each server stops only after its
+binary has been replaced, and with `--next-version`. It stays down until the others have taken a meta snapshot, from
+which it then catches up.
 """
 
 import argparse
@@ -15,7 +16,7 @@ from pathlib import Path
 
 from application import Application, Stream
 from recipes import ALL, Operator, Recipe
-from servers import Servers
+from servers import Servers, version_of
 from trial import attempt_and_stop
 
 # The others take a meta snapshot once a minute.
@@ -32,16 +33,18 @@ async def keep_declaring(application: Application, stream: Stream) -> None:
 async def upgrade(new: Path, order: list[str], operator: Operator) -> None:
     servers, application = operator.servers, operator.application
     application.tasks += [asyncio.create_task(keep_declaring(application, it)) for it in application.streams]
+    await operator.expect_refusal("s3", "--next-version")
+    await operator.expect_refusal(f"s3 --next-version {version_of(servers.binary)}", "--next-version")
     servers.binary = new
     for name in order:
-        await operator.gate(f"{name} --keep-messages")
+        await operator.gate(f"{name} --next-version {version_of(new)}")
         await servers.stop(name)
         await asyncio.sleep(DOWNTIME)
         await servers.start(name)
         await application.writes_again()
     # The creation times that the old version has changed are still in the meta log.
     for name in order:
-        await operator.gate(f"{name} --keep-messages")
+        await operator.gate(name)
         await servers.stop(name)
         await servers.start(name)
         await application.writes_again()

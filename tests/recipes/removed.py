@@ -134,6 +134,8 @@ async def remove(operator: Operator, fault: Step) -> None:
     await asyncio.sleep(15)
     is_in_history = REMOVAL in await ask_s1(operator, "metawatch history")
     await until("`view` no longer lists s3 as a peer", is_no_peer, 10)
+    if fault is leave_running:
+        await operator.expect_refusal("s3", "explain rejoin")
     if not is_in_history and fault is not leave_running:
         raise Failed("the history does not show the removal")
     operator.notes.append(f"the history {'shows' if is_in_history else 'does not show'} the removal")
@@ -151,7 +153,7 @@ async def recover(operator: Operator, saved: str, last_acknowledged: int, delete
         if not state["messages"] == state["last_seq"] >= last_acknowledged:
             raise Failed(f"{last_acknowledged} messages were acknowledged, but the saved store has {state}")
         operator.notes.append(f"the saved store has all {last_acknowledged} acknowledged messages of {BUSY}")
-    await operator.gate("--any", REJOIN_DELAY + TIMEOUT)
+    await operator.await_catch_up(REJOIN_DELAY + TIMEOUT)
     streams = [stream for stream in operator.streams(replicas=1) if stream.name not in deleted]
     for stream in streams:
         stream.is_paused = True
@@ -226,7 +228,7 @@ async def reconnect_with_the_old_store(operator: Operator) -> None:
     await operator.servers.stop("s3", signal.SIGKILL)
     await operator.servers.run("rm -r s3/jetstream")
     await operator.servers.start("s3")
-    await operator.gate("--any", REJOIN_DELAY + TIMEOUT)
+    await operator.await_catch_up(REJOIN_DELAY + TIMEOUT)
 
 
 REMOVED_RECIPES = {

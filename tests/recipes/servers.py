@@ -5,6 +5,7 @@ import os
 import re
 import signal
 import socket
+import subprocess
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -54,6 +55,11 @@ async def until(what: str, condition: Callable[[], Awaitable[bool]], seconds: fl
         if time.monotonic() > deadline:
             raise Failed(f"not within {seconds} s: {what}")
         await asyncio.sleep(0.5)
+
+
+def version_of(binary: Path) -> str:
+    output = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout
+    return output.split()[-1].removeprefix("v")
 
 
 def free_port() -> int:
@@ -119,14 +125,12 @@ class Servers:
             return f'leafnodes {{ remotes: [ {{ url: "{url}", account: SYS }} ] }}'
         return f'leafnodes {{ listen: "{HOST}:{self.leaf_port}" }}' if self.domain and name == "s1" else ""
 
-    def configure(self, name: str, server_name: str | None = None) -> Path:
+    def configure(self, name: str, server_name: str | None = None, is_standalone: bool = False) -> Path:
         routes = ", ".join(f'"nats://{HOST}:{self.ports[other][1]}"' for other in self.routes)
-        route, cluster = self.ports[name][1], "edge" if self.hub else "trial"
+        route, cluster = f"{HOST}:{self.ports[name][1]}", "edge" if self.hub else "trial"
+        block = f'cluster {{ name: {cluster}, listen: "{route}", advertise: "{route}", routes: [{routes}] }}'
         file = self.folder / f"{name}.conf"
-        file.write_text(
-            self.configuration(name, server_name or name, f'cluster {{ name: {cluster}, listen: "{HOST}:{route}", '
-                               f'advertise: "{HOST}:{route}", routes: [{routes}] }}')
-        )
+        file.write_text(self.configuration(name, server_name or name, "" if is_standalone else block))
         return file
 
     def reload_routes(self, routes: tuple[str, ...]) -> None:
@@ -145,8 +149,8 @@ class Servers:
         self.configure(name)
         self.processes[name].send_signal(signal.SIGHUP)
 
-    async def start(self, name: str, server_name: str | None = None) -> None:
-        file, log = self.configure(name, server_name), self.folder / f"{name}.log"
+    async def start(self, name: str, server_name: str | None = None, is_standalone: bool = False) -> None:
+        file, log = self.configure(name, server_name, is_standalone), self.folder / f"{name}.log"
         self.processes[name] = await asyncio.create_subprocess_exec(
             self.binary, "-c", file, "-l", log, group=group(name) if self.has_groups else None
         )

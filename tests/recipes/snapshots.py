@@ -44,7 +44,7 @@ async def restore_snapshots(operator: Operator, order: tuple[str, ...]) -> None:
 async def start_the_newest_first(operator: Operator) -> None:
     """Every new message must be kept, and the moved directory must have those of only the newest snapshot."""
     await restore_snapshots(operator, ("s3", "s1", "s2"))
-    await operator.gate("--any")
+    await operator.await_catch_up()
 
 
 async def rebuild_the_replica_ahead(operator: Operator) -> None:
@@ -60,11 +60,11 @@ async def rebuild_the_replica_ahead(operator: Operator) -> None:
     await until("s3 is ahead of the others", is_ahead)
     async with operator.protecting_consumers():
         logs = [f"s3/jetstream/SYS/_js_/{group}" for group in (await servers.run(RAFT_GROUPS, "app")).split()]
-        await operator.gate(f"s3 --keep-messages --ignore APP/{STREAM}")
+        await operator.gate(f"s3 --ignore APP/{STREAM}")
         await servers.stop("s3")
         await servers.run(f"mkdir saved && mv s3/jetstream/APP/streams/{STREAM} {' '.join(logs)} saved")
         await servers.start("s3")
-        await operator.gate("--any")
+        await operator.await_catch_up()
     await asyncio.sleep(10)
     lost = await later_messages(operator, STREAM, f"saved/{STREAM}")
     await recreate_consumers_ahead(operator)

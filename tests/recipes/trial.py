@@ -20,20 +20,22 @@ from application import Application, Stream, connect
 from bad_copies import BAD_COPY_RECIPES
 from disks import Disk
 from domains import DOMAIN_RECIPES
+from interest import INTEREST_RECIPES
 from meta_log import META_LOG_RECIPES
+from misconfigured import MISCONFIGURED_RECIPES
 from msgid_mismatch import MSGID_RECIPES
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 from recipes import RECIPES, Operator, Recipe
 from removed import REMOVED_RECIPES
-from servers import Failed, Servers, until
+from servers import Failed, Servers, until, version_of
 from snapshots import SNAPSHOT_RECIPES
 from storage_limit import STORAGE_LIMIT_RECIPES
 from write_errors import WRITE_ERROR_RECIPES
 
 ALL_RECIPES = {
     **RECIPES, **DOMAIN_RECIPES, **WRITE_ERROR_RECIPES, **BAD_COPY_RECIPES, **MSGID_RECIPES, **META_LOG_RECIPES,
-    **SNAPSHOT_RECIPES, **STORAGE_LIMIT_RECIPES, **REMOVED_RECIPES,
+    **SNAPSHOT_RECIPES, **STORAGE_LIMIT_RECIPES, **REMOVED_RECIPES, **MISCONFIGURED_RECIPES, **INTEREST_RECIPES,
 }
 # How Go writes a time that is not set.
 ZERO_TIME = "0001-01-01T00:00:00Z"
@@ -185,7 +187,7 @@ def trial_in_own_network(binary: Path, name: str) -> bool:
 
 
 def trial(binary: Path, name: str, is_inside: bool) -> bool:
-    version = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout.split()[-1]
+    version = version_of(binary)
     recipe = ALL_RECIPES[name]
     if tuple(int(part) for part in re.findall(r"\d+", version)[:2]) < recipe.since:
         return True
@@ -194,7 +196,7 @@ def trial(binary: Path, name: str, is_inside: bool) -> bool:
     servers = Servers(binary, Path(tempfile.mkdtemp(prefix=f"recipe-{name}-")), recipe.routes, recipe.domain)
     passed, lines = asyncio.run(attempt_and_stop(servers, recipe))
     verdict = "ok" if passed else f"FAILED, see {servers.folder}"
-    print("\n  ".join([f"{name} on {version}: {verdict}", *lines]), flush=True)
+    print("\n  ".join([f"{name} on v{version}: {verdict}", *lines]), flush=True)
     if passed:
         shutil.rmtree(servers.folder)
     return passed

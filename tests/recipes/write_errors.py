@@ -13,7 +13,7 @@ from servers import Failed, until
 FILE_STREAMS = tuple((kind, "file", count) for kind in ("LIMITS", "QUEUE", "KV", "SWITCHED") for count in (1, 3))
 # No restart keeps an R1 memory stream, and the recipe `crashed` covers interest streams with memory storage.
 STREAMS = (*FILE_STREAMS, *((kind, "memory", 3) for kind in ("LIMITS", "QUEUE", "KV")))
-ASK = "metawatch ok-to-stop {} --keep-messages"
+ASK = "metawatch ok-to-stop {}"
 LIST_MEMORY_STREAMS = """
 nats server request jetstream --accounts --streams --config |
   jq -r '.data.account_details[]?.stream_detail[]? |
@@ -90,7 +90,7 @@ async def refusal(operator: Operator) -> list[str]:
 async def rebuild(operator: Operator, server: str, stream: str, complete: str) -> None:
     async with operator.protecting_interest_streams(), operator.protecting_consumers():
         await operator.let_lead(complete, "stream", stream)
-        await operator.gate(f"{server} --keep-messages")
+        await operator.gate(server)
         await operator.servers.stop(server)
         await operator.servers.run(f"mv {server}/jetstream/APP/streams/{stream} {server}-{stream}")
         await operator.servers.start(server)
@@ -108,7 +108,7 @@ async def rebuild(operator: Operator, server: str, stream: str, complete: str) -
 
 async def finish(operator: Operator) -> None:
     """Rebuilds any replica with a gap. On 2.12.8, a replica can skip the message that it failed to store."""
-    _, answer = await operator.servers.attempt("metawatch ok-to-stop --any --wait 1m --format json 2>/dev/null")
+    _, answer = await operator.servers.attempt("metawatch ok-to-stop --any --keep-messages=false --wait 1m --format json 2>/dev/null")
     gaps = {
         (entry["stream"], reason.split()[0])
         for entry in json.loads(answer)["blocking"]
@@ -117,13 +117,13 @@ async def finish(operator: Operator) -> None:
     }
     for stream, server in sorted(gaps):
         await rebuild(operator, server, stream, next(other for other in ALL if (stream, other) not in gaps))
-    await operator.gate("--any")
+    await operator.await_catch_up()
 
 
 async def one_read_only_disk(operator: Operator, restores_only_r1: bool = False) -> None:
     """A disk becomes read-only under R1 and R3 streams, and the whole store or only the R1 streams are put back."""
     await fail_and_save(operator, ("s3",))
-    await operator.gate("s3 --keep-messages")
+    await operator.gate("s3")
     r1_streams = tuple(f"jetstream/APP/streams/{stream.name}" for stream in operator.streams(replicas=1))
     await repair(operator, "s3", r1_streams if restores_only_r1 else ("jetstream",))
     await finish(operator)
@@ -166,7 +166,7 @@ async def choose(operator: Operator, broken: list[str], has_last_resort: bool = 
 
 async def wait_for_catch_up(operator: Operator) -> None:
     """With another server still broken, the command can only time out."""
-    await operator.servers.attempt("metawatch ok-to-stop --any --wait 1m")
+    await operator.servers.attempt("metawatch ok-to-stop --any --keep-messages=false --wait 1m")
 
 
 async def several_read_only_disks(
