@@ -272,6 +272,14 @@ impl AssetSnapshot {
             && replica.is_some_and(|it| !it.has_raft_node)
     }
 
+    /// Whether a server that lists a stream here no longer has JetStream for its account in the `later` snapshot.
+    pub(crate) fn loses_an_account_in(&self, later: &Self) -> bool {
+        self.assets.iter().any(|(key, asset)| {
+            let mut servers = asset.replicas.iter().filter_map(|replica| later.servers.get(&replica.server));
+            servers.any(|server| server.lacks_account_of(key))
+        })
+    }
+
     /// Returns the accounts in which this server has a Raft group. `RAFTZ` covers one account at a time.
     pub(crate) fn replicated_accounts(&self, server: PeerId) -> BTreeSet<Arc<str>> {
         let votes = |asset: &Asset| asset.replica(server).is_some_and(|replica| replica.has_raft_node);

@@ -38,7 +38,7 @@ async fn cluster() -> (Cluster, String) {
     let layout = Layout::cluster(3).proxied().version(tested_version().as_deref());
     let cluster = Cluster::start(layout).await.unwrap();
     let app = Application(cluster.client("app").await.unwrap());
-    app.create(&[("ORDERS".to_owned(), 3)], "file").await.unwrap();
+    app.create(&[("ORDERS_OF_THE_WEB_SHOP".to_owned(), 3)], "file").await.unwrap();
     let follower = cluster.follower("").await.unwrap();
     (cluster, follower)
 }
@@ -77,6 +77,7 @@ async fn removal_reaches_receivers_and_later_alerts() {
         "{}",
         degraded.summary
     );
+    assert!(!degraded.summary.starts_with(&format!("c1: {removed}")), "{}", degraded.summary);
     assert!(degraded.event.advice[0].action.starts_with(&removed), "{:#?}", degraded.event.advice);
     for command in ["check", "view", "history"] {
         let text = output(&cluster.urls(), &[command]).await;

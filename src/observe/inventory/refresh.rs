@@ -105,6 +105,12 @@ impl InventoryRefresh {
     /// Builds the new inventory. `later` is the second snapshot, or `snapshot` again if no recheck was
     /// needed.
     pub(crate) fn finish(self, snapshot: &AssetSnapshot, later: &AssetSnapshot) -> RefreshResult {
+        let failures = snapshot.failures.iter().chain(&later.failures).cloned().collect();
+        // Streams whose account loses JetStream between the snapshots would look deleted, so start over.
+        if snapshot.loses_an_account_in(later) {
+            let inventory = Inventory { suspects_loss: true, ..self.before };
+            return RefreshResult { group: self.group, inventory, failures };
+        }
         let mut builder = InventoryBuilder::new(&self, snapshot);
         replication::judge(snapshot, later).for_each(|asset| builder.add_listed(&asset, later));
         let mut kept = BTreeSet::new();
@@ -128,7 +134,6 @@ impl InventoryRefresh {
             }
         }
         let inventory = builder.finish(later, orphans);
-        let failures = snapshot.failures.iter().chain(&later.failures).cloned().collect();
         RefreshResult { group: self.group, inventory, failures }
     }
 

@@ -62,6 +62,9 @@ impl EventText {
             let sentence = format!(". {}", removed.were_removed());
             self.headline += &sentence;
             self.description += &sentence;
+            let is_loss = result.probable_cause == Some(ProbableCause::MessagesLost);
+            let what = if is_loss { "messages lost" } else { "replicas missing" };
+            self.brief_headlines = vec![format!("{what}{sentence}")];
         }
         self.warning_of(removed)
     }

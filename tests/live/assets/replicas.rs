@@ -342,7 +342,8 @@ async fn listing_many_streams_does_not_disconnect_leaf_node() {
     let mut name = || (0..14).map(|_| format!("{:016x}", random.next())).collect::<String>();
     site.app.create(&(0..240).map(|_| (name(), 1)).collect::<Vec<_>>(), "memory").await.unwrap();
     site.app.create(&assets(&[(3, 1)]), "memory").await.unwrap();
-    allowed(&site.cluster.url("e1"), ADMIN, "e2").await;
+    // The R1 consumer has memory storage, and may be on e2.
+    allowed(&site.cluster.url("e1"), ADMIN, "e2 --keep-messages=false").await;
     site.cluster.wait_for_replies("hub", 4).await.unwrap();
 
     let hub = site.cluster.url("hub");

@@ -140,5 +140,6 @@ async fn risks_other_than_quorum_loss_block_stop() {
         response["blocking"].to_string().contains(&format!("{full} is at its storage limit")),
         "{response:#}"
     );
-    allowed(&url, &full).await;
+    blocks(full.clone(), "BIG").await;
+    allowed(&url, &format!("{full} --keep-messages=false")).await;
 }

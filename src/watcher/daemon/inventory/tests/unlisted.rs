@@ -1,6 +1,7 @@
 //! Tests for streams that stop while their servers keep running.
 
 use super::*;
+use crate::observe::inventory::InventoryRefresh;
 
 const STREAMS: [(&str, &[u8]); 2] = [("R1", &[3]), ("R3", &[1, 2, 3])];
 
@@ -25,6 +26,25 @@ fn account_that_loses_jetstream_pages_until_its_servers_restart() {
     watcher.cluster.restarts.extend([1, 2, 3]);
     assert_eq!(severities_of("META_107", &watcher.run(30)).pop().unwrap(), "resolved critical");
     assert_eq!(watcher.ok_to_stop(&stop(1)).0, Safety::Safe);
+}
+
+#[test]
+fn reload_during_a_refresh_still_pages() {
+    for reloaded_first in [&[][..], &[1], &[3], &[1, 2], &[1, 3]] {
+        let mut watcher = watching_files("2.15.4", &STREAMS);
+        let (view, now) = (watcher.poll().step.view, watcher.cluster.now);
+        let refresh =
+            InventoryRefresh::new(&view.groups[0], watcher.pipeline.keeper().inventories().values().next());
+        let [mut earlier, later] = [reloaded_first, &[1, 2, 3]].map(|servers| {
+            watcher.cluster.without_account.extend(servers);
+            watcher.cluster.snapshot(refresh.begin(now), &refresh.targets)
+        });
+        let vanished = refresh.vanished(&earlier);
+        watcher.cluster.explain(&mut earlier, vanished);
+        watcher.pipeline.keeper().refreshed(refresh.finish(&earlier, &later), now);
+        assert_eq!(severities_of("META_107", &watcher.run(60)), ["firing critical"], "{reloaded_first:?}");
+        assert_eq!(watcher.names(Availability::Unavailable), ["APP/R1", "APP/R3"], "{reloaded_first:?}");
+    }
 }
 
 #[test]
