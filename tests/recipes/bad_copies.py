@@ -13,7 +13,7 @@ from application import ARCHIVED, ARCHIVES
 from busy import BUSY_STREAMS, KEYS, busy
 from disks import Disk
 from manual import block
-from recipes import ALL, Operator, Recipe
+from recipes import AFTER_A_LOSS, ALL, Operator, Recipe
 from saved_streams import (
     later_messages,
     message,
@@ -21,7 +21,7 @@ from saved_streams import (
     publish_again,
     recreate_consumers_ahead,
 )
-from servers import TIMEOUT, Failed
+from servers import Failed
 from write_errors import (
     FILE_STREAMS,
     STREAMS,
@@ -205,7 +205,7 @@ async def rejoin_after_a_removal(operator: Operator) -> None:
     async with operator.protecting_interest_streams():
         saved = (servers.store("s3") / "jetstream").rename(servers.folder / "saved")
         await servers.start("s3")
-        await operator.await_catch_up(300 + TIMEOUT)
+        await operator.await_catch_up(AFTER_A_LOSS)
     for name in ARCHIVES:
         [directory] = saved.glob(f"*/streams/{name}")
         if len(await later_messages(operator, name, str(directory))) != ARCHIVED:

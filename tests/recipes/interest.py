@@ -21,7 +21,7 @@ async def restart_protected(operator: Operator) -> None:
 
 
 async def restart_despite_the_refusal(operator: Operator) -> None:
-    """The control: restarts s3 until its replica has a gap, and then lets it deliver the backlog."""
+    """The control: restarts s3 until its replica lacks some of the backlog, and then lets it deliver that backlog."""
 
     async def is_reported() -> bool:
         return any(event["check"] == "META_107" for event in operator.events)
@@ -34,7 +34,8 @@ async def restart_despite_the_refusal(operator: Operator) -> None:
         await operator.application.writes_again()
         await servers.start("s3")
         await asyncio.sleep(15)
-        if "s3 is missing" in (await servers.attempt("metawatch ok-to-stop s1"))[1]:
+        backlog = len(stream.acknowledged["later"])
+        if (await operator.replica_states(stream.name))["s3"]["messages"] < backlog:
             break
         if restarts == RESTARTS_MAX:
             raise Failed(f"{restarts} restarts have left no gap")

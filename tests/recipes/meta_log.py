@@ -12,7 +12,7 @@ from typing import Any
 import nats
 from busy import BUSY_STREAMS, busy
 from disks import Disk
-from recipes import ALL, Operator, Recipe
+from recipes import AFTER_A_LOSS, ALL, Operator, Recipe
 from saved_streams import later_messages, publish, publish_again
 from servers import HOST, Failed, free_port, until
 from write_errors import FILE_STREAMS, finish, wait_for_page
@@ -199,7 +199,7 @@ async def restore(operator: Operator) -> None:
         raise Failed(f"the script has taken a replica for another stream:\n{output}")
     await create_missing_consumers(operator, output)
     # A page for deleted orphans blocks this for 10 minutes.
-    await operator.await_catch_up(1800)
+    await operator.await_catch_up(AFTER_A_LOSS)
     for saved in new_messages:
         await publish_again(operator.application, saved)
     for stream in re.findall(r"(?m)^INTEREST (\S+)", output):
@@ -341,7 +341,7 @@ async def recover_after_two_restarts(operator: Operator, has_backup: bool = Fals
             await application.insist(f"CONSUMER.DURABLE.CREATE.{each.name}.single", request)
     for saved in await later_messages(operator, stream.name, others[stream.name]):
         await publish_again(application, saved)
-    await operator.await_catch_up(1800)
+    await operator.await_catch_up(AFTER_A_LOSS)
     for each in operator.streams():
         each.is_paused = False
 

@@ -24,6 +24,8 @@ FIVE = (*ALL, "s4", "s5")
 LEFTOVERS = 10
 # Each server takes a meta snapshot once a minute, even without a quorum (`monitorCluster`, 2.12.8 and 2.15.3).
 SNAPSHOT_WAIT = 65
+# The manual's wait, in seconds, which outlasts the 10 minutes for which a page about lost messages blocks `ok-to-stop`.
+AFTER_A_LOSS = 1800
 # R3 streams with one message each, which are created just before two servers lose their stores.
 RECENT = tuple(f"RECENT{number}" for number in range(15))
 
@@ -553,7 +555,9 @@ async def begin_with_leftovers(operator: Operator) -> list[Stream]:
     if any(stream not in differing for stream in streams):
         raise Failed("the gate does not name the streams with leftovers")
     await asyncio.gather(*map(operator.move_consumers_to_fullest, streams + operator.streams("QUEUE")))
-    await operator.await_catch_up()
+    # Beside a backlog, the counts cannot show that nobody needs the leftovers. A gap would block despite the option.
+    accepted = " ".join(f"--accept-difference APP/{stream.name}" for stream in streams)
+    await operator.gate(f"--any --keep-messages=false {accepted}")
     return streams
 
 

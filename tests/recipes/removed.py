@@ -10,22 +10,20 @@ from functools import partial
 import nats
 from bad_copies import in_pod
 from manual import block
-from recipes import Operator, Recipe
+from recipes import AFTER_A_LOSS, Operator, Recipe
 from saved_streams import (
     later_messages,
     publish_again,
     reader,
     recreate_consumers_ahead,
 )
-from servers import TIMEOUT, Failed, group, until
+from servers import Failed, group, until
 
 STREAMS = (("LIMITS", "file", 1), ("QUEUE", "file", 1), ("LIMITS", "file", 3))
 # An R1 stream whose publisher is a client of s3, so that it keeps growing during a partition.
 BUSY = "BUSY"
 # What the manual tells the reader to look for in `metawatch history`.
-REMOVAL = "Removed from the meta group"
-# A server may have to wait this many seconds after its removal before it can rejoin.
-REJOIN_DELAY = 300
+REMOVAL = "removed from the meta group"
 
 Step = Callable[[Operator], Awaitable[None]]
 
@@ -132,13 +130,11 @@ async def remove(operator: Operator, fault: Step) -> None:
     remove_peer = f"nats --server {operator.servers.urls[0]} server cluster peer-remove s3 --force"
     await operator.servers.insist(remove_peer, "admin")
     await asyncio.sleep(15)
-    is_in_history = REMOVAL in await ask_s1(operator, "metawatch history")
+    if REMOVAL not in (await ask_s1(operator, "metawatch history")).lower():
+        raise Failed("the history does not show the removal")
     await until("`view` no longer lists s3 as a peer", is_no_peer, 10)
     if fault is leave_running:
         await operator.expect_refusal("s3", "explain rejoin")
-    if not is_in_history and fault is not leave_running:
-        raise Failed("the history does not show the removal")
-    operator.notes.append(f"the history {'shows' if is_in_history else 'does not show'} the removal")
 
 
 def has_copy(operator: Operator, stream: str) -> bool:
@@ -153,7 +149,7 @@ async def recover(operator: Operator, saved: str, last_acknowledged: int, delete
         if not state["messages"] == state["last_seq"] >= last_acknowledged:
             raise Failed(f"{last_acknowledged} messages were acknowledged, but the saved store has {state}")
         operator.notes.append(f"the saved store has all {last_acknowledged} acknowledged messages of {BUSY}")
-    await operator.await_catch_up(REJOIN_DELAY + TIMEOUT)
+    await operator.await_catch_up(AFTER_A_LOSS)
     streams = [stream for stream in operator.streams(replicas=1) if stream.name not in deleted]
     for stream in streams:
         stream.is_paused = True
@@ -228,7 +224,7 @@ async def reconnect_with_the_old_store(operator: Operator) -> None:
     await operator.servers.stop("s3", signal.SIGKILL)
     await operator.servers.run("rm -r s3/jetstream")
     await operator.servers.start("s3")
-    await operator.await_catch_up(REJOIN_DELAY + TIMEOUT)
+    await operator.await_catch_up(AFTER_A_LOSS)
 
 
 REMOVED_RECIPES = {
