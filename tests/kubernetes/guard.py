@@ -57,6 +57,18 @@ async def install_break_and_remove(site):
     assert await site.may_evict("nats-2")
 
 
+async def keep_an_r1_memory_stream(site):
+    """The shipped probe closes the gate once such a stream has a message, and opens it when the stream has replicas."""
+    config = {"name": "ONLY", "storage": "memory"}
+    await until("the stream", lambda: site.ask("$JS.API.STREAM.CREATE.ONLY", json.dumps(config)))
+    await site.install_guard()
+    await until("a message", lambda: site.ask("ONLY", "message"))
+    await until("a refused eviction", lambda: refuses_evictions(site))
+    await stays("the gate is closed", lambda: not site.gate_is_open())
+    await until("the edit", lambda: site.ask("$JS.API.STREAM.UPDATE.ONLY", json.dumps(config | {"num_replicas": 3})))
+    await until("an allowed eviction", lambda: site.may_evict("nats-2"))
+
+
 async def drain_a_server_with_the_gate(site):
     """The drain ends although the server goes first and finds no other node, as with a local volume."""
     await site.install_guard()
@@ -196,6 +208,7 @@ async def everything(kubelet, options):
     promises = (
         warn_after_ten_minutes,
         install_break_and_remove,
+        keep_an_r1_memory_stream,
         drain_a_server_with_the_gate,
         cure_by_hand,
         retry_after_backoff,

@@ -59,7 +59,7 @@ async def restore_after_the_start(operator: Operator, is_partial: bool = False) 
     await operator.gate("s3")
     # The consumers' files reach the disk but the messages don't, which leaves the consumers ahead.
     await repair(operator, "s3", tuple(f"jetstream/APP/streams/{stream.name}/obs" for stream in damaged))
-    await finish(operator)
+    await finish(operator, has_lost_messages=True)
     for stream in damaged:
         await servers.run(f"rm s3-saved/jetstream/APP/streams/{stream.name}/msgs/1.blk")
     rewritten = f"{bucket.prefix}.later.{max(bucket.acknowledged['later'])}"
@@ -92,7 +92,7 @@ async def restore_beside_publishers(operator: Operator) -> None:
         await operator.gate("s3")
         await repair(operator, "s3", ())
         await application.writes_again()
-        await finish(operator)
+        await finish(operator, has_lost_messages=True)
         for stream in r1_streams:
             stream.is_paused = True
         await traffic.pause()

@@ -106,8 +106,13 @@ async def rebuild(operator: Operator, server: str, stream: str, complete: str) -
     operator.notes.append(f"{stream} was rebuilt on {server}")
 
 
-async def finish(operator: Operator) -> None:
+async def finish(operator: Operator, has_lost_messages: bool = False) -> None:
     """Rebuilds any replica with a gap. On 2.12.8, a replica can skip the message that it failed to store."""
+
+    async def only_the_loss_blocks() -> bool:
+        is_allowed, answer = await operator.servers.attempt("metawatch ok-to-stop --any --keep-messages=false")
+        return is_allowed or ": a critical alert is open (META_109)\n" in answer
+
     _, answer = await operator.servers.attempt("metawatch ok-to-stop --any --keep-messages=false --wait 1m --format json 2>/dev/null")
     gaps = {
         (entry["stream"], reason.split()[0])
@@ -117,7 +122,10 @@ async def finish(operator: Operator) -> None:
     }
     for stream, server in sorted(gaps):
         await rebuild(operator, server, stream, next(other for other in ALL if (stream, other) not in gaps))
-    await operator.await_catch_up()
+    if has_lost_messages:
+        await until("`ok-to-stop` refuses for nothing but META_109", only_the_loss_blocks)
+    else:
+        await operator.await_catch_up()
 
 
 async def one_read_only_disk(operator: Operator, restores_only_r1: bool = False) -> None:
