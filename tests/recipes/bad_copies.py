@@ -13,7 +13,7 @@ from application import ARCHIVED, ARCHIVES
 from busy import BUSY_STREAMS, KEYS, busy
 from disks import Disk
 from manual import block
-from recipes import ALL, Operator, Recipe
+from recipes import AFTER_A_LOSS, ALL, Operator, Recipe
 from saved_streams import (
     later_messages,
     message,
@@ -21,7 +21,7 @@ from saved_streams import (
     publish_again,
     recreate_consumers_ahead,
 )
-from servers import TIMEOUT, Failed
+from servers import Failed
 from write_errors import (
     FILE_STREAMS,
     STREAMS,
@@ -59,7 +59,7 @@ async def restore_after_the_start(operator: Operator, is_partial: bool = False) 
     await operator.gate("s3")
     # The consumers' files reach the disk but the messages don't, which leaves the consumers ahead.
     await repair(operator, "s3", tuple(f"jetstream/APP/streams/{stream.name}/obs" for stream in damaged))
-    await finish(operator)
+    await finish(operator, has_lost_messages=True)
     for stream in damaged:
         await servers.run(f"rm s3-saved/jetstream/APP/streams/{stream.name}/msgs/1.blk")
     rewritten = f"{bucket.prefix}.later.{max(bucket.acknowledged['later'])}"
@@ -92,7 +92,7 @@ async def restore_beside_publishers(operator: Operator) -> None:
         await operator.gate("s3")
         await repair(operator, "s3", ())
         await application.writes_again()
-        await finish(operator)
+        await finish(operator, has_lost_messages=True)
         for stream in r1_streams:
             stream.is_paused = True
         await traffic.pause()
@@ -205,7 +205,7 @@ async def rejoin_after_a_removal(operator: Operator) -> None:
     async with operator.protecting_interest_streams():
         saved = (servers.store("s3") / "jetstream").rename(servers.folder / "saved")
         await servers.start("s3")
-        await operator.await_catch_up(300 + TIMEOUT)
+        await operator.await_catch_up(AFTER_A_LOSS)
     for name in ARCHIVES:
         [directory] = saved.glob(f"*/streams/{name}")
         if len(await later_messages(operator, name, str(directory))) != ARCHIVED:
