@@ -131,7 +131,9 @@ async fn watched_by(cluster: &mut Cluster, program: &Path, number: usize) -> io:
 async fn loaded(version: &str, percent: usize) -> io::Result<(Cluster, usize)> {
     let cluster = start(3, version).await?;
     // Nearly all streams are R1, because the heartbeats of many Raft groups would dominate the measurement.
-    let all = assets(&[(1, 4_985 * percent / 100), (3, 10)]);
+    let mut all = assets(&[(1, 4_985 * percent / 100), (3, 10)]);
+    // An R1 consumer of a replicated memory stream would rightly block the stop of its server.
+    all.retain(|(name, _)| !name.ends_with("/one"));
     Application(client_of(&cluster, "s1", "app").await?).create(&all, "memory").await?;
     gate(&cluster, "s1").await?;
     Ok((cluster, all.len()))

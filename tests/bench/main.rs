@@ -65,7 +65,7 @@ commands:
   topologies  fails peers, sites and links of eight topologies on nats-server 2.12 and 2.15, and checks that a page
            names each outage and resolves; needs root, ip and nft; takes --version, --jobs, a directory in --record, and
            rows in --fault, as in leaf-domain/crash-edge,freeze; about 2 minutes a row
-  stops    50 stops behind `ok-to-stop --keep-messages` on each of 2.10, 2.12, 2.14 and 2.15, after random crashes, moves,
+  stops    50 stops behind `ok-to-stop` on each of 2.10, 2.12, 2.14 and 2.15, after random crashes, moves,
            scaling, removals and damaged stores: what an application loses, how long it waits, and whether `impact` is
            right; takes --seed, --fault, and a directory for the evidence in --record; about 20 minutes
   stops --busy  three servers with 43 busy streams and changing limits on each of 2.10, 2.12 and 2.15: how often it says OK in

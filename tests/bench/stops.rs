@@ -1,4 +1,4 @@
-//! Injects random faults, stops servers whenever `ok-to-stop --keep-messages` allows it, and checks what an
+//! Injects random faults, stops servers whenever `ok-to-stop` allows it, and checks what an
 //! application loses.
 //!
 //! A seed fixes the benchmark's choices but not the servers', such as where a replica is placed.
@@ -26,7 +26,6 @@ use serde_json::Value;
 use crate::cluster::Cluster;
 use crate::figures::{Samples, print_line, progress};
 use crate::support::Random;
-use crate::tools;
 use faults::Fault;
 use system::System;
 use workload::Kind;
@@ -70,8 +69,6 @@ pub(crate) struct Plan<'a> {
 /// The benchmark's results for one nats-server version.
 struct Tally {
     version: String,
-    /// Whether the metawatch under test has `--keep-messages` and `--ignore`, which release 0.2.0 lacks.
-    has_flags: bool,
     record: Option<PathBuf>,
     begun: Instant,
     stops: usize,
@@ -86,10 +83,9 @@ struct Tally {
 }
 
 impl Tally {
-    fn new(version: &str, has_flags: bool, record: Option<&Path>) -> Self {
+    fn new(version: &str, record: Option<&Path>) -> Self {
         Self {
             version: version.to_owned(),
-            has_flags,
             record: record.map(Path::to_owned),
             begun: Instant::now(),
             stops: 0,
@@ -158,9 +154,7 @@ pub(crate) async fn run(versions: &[&str], plan: &Plan<'_>) -> io::Result<()> {
     if deck.is_empty() {
         return Err(io::Error::other(format!("--fault {} is none of {:?}", plan.fault, Fault::DECK)));
     }
-    let help = std::process::Command::new(tools::metawatch()?).args(["ok-to-stop", "--help"]).output()?;
-    let has_flags = String::from_utf8_lossy(&help.stdout).contains("--keep-messages");
-    let mut tallies: Vec<Tally> = versions.iter().map(|it| Tally::new(it, has_flags, plan.record)).collect();
+    let mut tallies: Vec<Tally> = versions.iter().map(|it| Tally::new(it, plan.record)).collect();
     let ends = join_all(tallies.iter_mut().map(|tally| run_version(tally, &deck, plan))).await;
     print_line(
         "| server | allowed stops | refused for 12 s | messages lost after a stop | lost by a fault alone | streams that lost their quorum | other gaps above 3 s | longest without an ack | gate open once healthy, slowest | `impact` right |",

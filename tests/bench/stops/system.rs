@@ -236,8 +236,9 @@ impl<'a> System<'a> {
         self.created += 1;
         let name = format!("{kind:?}{}", self.created).to_uppercase();
         let (in_memory, replicas) = (self.random.one_in(2), REPLICAS[self.random.below(REPLICAS.len())]);
-        let mut stream =
-            Stream::new(name.clone(), kind, in_memory && kind != Kind::Archive, replicas, origin);
+        // A replicated interest stream with memory storage would rightly block every stop.
+        let needs_files = kind == Kind::Archive || (kind == Kind::Interest && replicas > 1);
+        let mut stream = Stream::new(name.clone(), kind, in_memory && !needs_files, replicas, origin);
         stream.start(&self.app).await?;
         self.streams.push(stream);
         Ok(name)

@@ -105,9 +105,8 @@ impl System<'_> {
             stream.in_memory && stream.replicas == 1 && snapshot.holders(&stream.name).contains(server)
         };
         let doomed: Vec<String> = self.streams.iter().filter(is_doomed).map(|it| it.name.clone()).collect();
-        let keep = if self.tally.has_flags { " --keep-messages" } else { "" };
-        let (mut words, mut given_up) = (format!("ok-to-stop {server}{keep}"), Vec::new());
-        if self.tally.has_flags && !doomed.is_empty() {
+        let (mut words, mut given_up) = (format!("ok-to-stop {server}"), Vec::new());
+        if !doomed.is_empty() {
             let result = run_json(&urls, &words).await?;
             if result["code"] == 0 {
                 return Ok(result);
