@@ -45,6 +45,9 @@ pub(crate) struct KnownGroup {
     /// Absent if the watcher keeps no inventory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inventory: Option<InventoryState>,
+    /// The server IDs with which the removed peers last ran JetStream.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) removed_server_ids: Vec<Name>,
 }
 
 /// Whether a watcher's inventory can vouch for the streams of a meta group.
@@ -84,6 +87,12 @@ impl KnownGroup {
             answering: group.answering,
             unreachable: (!group.heard).then(|| Site::of(group)),
             inventory: assets.map(|reports| state(reports, group)),
+            removed_server_ids: group
+                .removed
+                .iter()
+                .map(|it| it.run.clone())
+                .filter(|it| !it.is_empty())
+                .collect(),
         };
         view.groups.iter().take(GROUPS_MAX).map(known).collect()
     }
@@ -97,6 +106,11 @@ impl WatcherReport {
 
     pub(crate) fn keeps_inventory(&self) -> bool {
         self.groups.iter().any(|group| group.inventory.is_some())
+    }
+
+    /// Whether the watcher has seen the process with this server ID as a peer, and then its removal.
+    pub(crate) fn saw_removal_of(&self, server_id: &Name) -> bool {
+        self.groups.iter().any(|group| group.removed_server_ids.contains(server_id))
     }
 
     /// Whether the watcher's inventory vouches for the streams of every group in the view.

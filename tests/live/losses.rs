@@ -162,6 +162,7 @@ async fn restart_of_two_disabled_servers_pages() {
         (&json!("unsafe"), &json!("META_109")),
         "{stop}"
     );
+    assert_eq!(stop["would_delete_streams"], json!([{"server": "s3", "removed": true}]), "{stop}");
 }
 
 /// The servers of a leaf domain come back as observers of the hub, so they elect no leader.

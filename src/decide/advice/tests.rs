@@ -237,6 +237,7 @@ fn after_removal(cause: ProbableCause, minutes: Option<u64>, is_watched: bool) -
     let removed = minutes.map(|minutes| RemovedPeer {
         id: PeerId::of_server("s3"),
         name: Some("s3".into()),
+        run: "run".into(),
         at: after(60 - minutes),
         size_before: 3,
         state: Removed::Down,

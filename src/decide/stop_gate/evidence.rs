@@ -151,7 +151,7 @@ impl GateEvidence {
             }
             decision.merge(own);
         }
-        let removed = DoomedServer::removed(stop, &self.last, last);
+        let removed = DoomedServer::removed(stop, &self.last, last, self.watcher.report());
         decision.may_not_stop.extend(removed.iter().filter(|_| stop.any).map(|it| it.server.clone()));
         decision.doomed.extend(removed);
         decision

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::StopRequest;
 use super::members::members;
 use crate::base::name::{Name, PeerId, printable};
+use crate::decide::watcher_report::WatcherReport;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, ServerView};
 
 /// A server whose next start deletes streams.
@@ -30,8 +31,14 @@ impl DoomedServer {
     }
 
     /// Returns the servers among those to stop that were removed while they were running. A removal disables JetStream
-    /// although the configuration enables it, which tells such a server from one that has never had JetStream.
-    pub(super) fn removed(stop: &StopRequest, view: &ClusterView, group: &GroupView) -> Vec<Self> {
+    /// although the configuration enables it, which tells such a server from one that has never had JetStream. If a
+    /// reload has disabled it first, only a watcher can tell.
+    pub(super) fn removed(
+        stop: &StopRequest,
+        view: &ClusterView,
+        group: &GroupView,
+        watcher: Option<&WatcherReport>,
+    ) -> Vec<Self> {
         // Only a complete peer list shows that a server is no peer.
         let has_list = group.authority.as_ref().is_some_and(|leader| leader.complete);
         let was_removed = |server: &&ServerView| {
@@ -39,7 +46,7 @@ impl DoomedServer {
             let is_peer = |group: &GroupView| members(group).any(|peer| peer.server_id == server.id);
             is_meant
                 && server.part == Part::Disabled
-                && server.is_jetstream_configured
+                && (server.is_jetstream_configured || watcher.is_some_and(|it| it.saw_removal_of(&server.id)))
                 && !server.cluster.is_empty()
                 && (!stop.any || group.clusters.contains(&server.cluster))
                 && !view.groups.iter().any(is_peer)

@@ -126,7 +126,11 @@ impl MembershipEvidence<'_> {
         }
         if is_smaller {
             let from = group.size.unwrap_or(group.members.len() as u64);
-            let removed = |id: &PeerId| as_removed(*id, group.peers.get(id), from, self.epoch.closed);
+            let removed = |id: &PeerId| {
+                let server = self.history.server(&ServerKey { peer: *id, domain: group.domain.clone() });
+                let run = server.map(|it| it.member_run.clone()).unwrap_or_default();
+                as_removed(*id, group.peers.get(id), run, from, self.epoch.closed)
+            };
             group.removals.add(lacks.iter().map(removed));
         }
         // After a watcher restart, only peers with open alerts are known, and the others must not count as
@@ -268,13 +272,13 @@ impl MembershipEvidence<'_> {
     }
 }
 
-fn as_removed(id: PeerId, peer: Option<&PeerHistory>, size_before: u64, at: Stamp) -> RemovedPeer {
+fn as_removed(id: PeerId, peer: Option<&PeerHistory>, run: Name, size_before: u64, at: Stamp) -> RemovedPeer {
     let state = match peer.map(|peer| &peer.trackers) {
         Some(trackers) if trackers.peer_list.said_removed() => Removed::Reported,
         Some(trackers) if !trackers.flag.is_set() && trackers.silence.streak().is_none() => Removed::Running,
         Some(_) | None => Removed::Down,
     };
-    RemovedPeer { id, name: peer.and_then(|peer| peer.name.clone()), at, size_before, state }
+    RemovedPeer { id, name: peer.and_then(|peer| peer.name.clone()), run, at, size_before, state }
 }
 
 /// Returns the reported `quorum_needed` if it is valid for this size, and otherwise a majority.

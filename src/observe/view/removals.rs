@@ -23,6 +23,8 @@ struct SavedRemoval {
     id: PeerId,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     name: Option<Name>,
+    #[serde(default)]
+    run: Name,
     age_ms: u64,
     size_before: u64,
     state: Removed,
@@ -49,9 +51,10 @@ impl Removals {
     }
 
     pub(super) fn save(&self, now: Stamp) -> SavedRemovals {
-        let saved = |RemovedPeer { id, name, at, size_before, state }| SavedRemoval {
+        let saved = |RemovedPeer { id, name, run, at, size_before, state }| SavedRemoval {
             id,
             name,
+            run,
             age_ms: millis(now.since(at)),
             size_before,
             state,
@@ -61,8 +64,8 @@ impl Removals {
 
     /// Adds the removals that another watcher saved, or this one before it restarted.
     pub(super) fn restore(&mut self, saved: SavedRemovals, times: HistoryTimes) {
-        self.add(saved.0.into_iter().map(|SavedRemoval { id, name, age_ms, size_before, state }| {
-            RemovedPeer { id, name, at: times.ago(age_ms), size_before, state }
+        self.add(saved.0.into_iter().map(|SavedRemoval { id, name, run, age_ms, size_before, state }| {
+            RemovedPeer { id, name, run, at: times.ago(age_ms), size_before, state }
         }));
     }
 }

@@ -334,6 +334,8 @@ pub struct RemovedPeer {
     pub id: PeerId,
     /// The peer's name, if any server ever reported it.
     pub name: Option<Name>,
+    /// The server ID with which the peer last ran JetStream; empty if we never saw that.
+    pub run: Name,
     /// When we saw the removal.
     pub at: Stamp,
     /// The size of the group before the removal.

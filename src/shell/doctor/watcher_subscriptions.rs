@@ -69,6 +69,7 @@ impl WatcherSubscriptions {
                 answering: group.answering.unwrap_or(0),
                 unreachable: None,
                 inventory: None,
+                removed_server_ids: Vec::new(),
             });
             self.report.groups = known.collect();
             self.system = heartbeat.and_then(|it| it.system);

@@ -169,8 +169,7 @@ impl System<'_> {
     }
 
     async fn gate(&mut self, server: &str, more: &str) -> io::Result<Value> {
-        let result =
-            run_json(&self.cluster.urls(), &format!("ok-to-stop {server}{more}")).await?;
+        let result = run_json(&self.cluster.urls(), &format!("ok-to-stop {server}{more}")).await?;
         if result["code"] != 0 {
             self.note(&format!("{server}{more}: {}", super::trial::reasons(&result)), &result).await;
         }

@@ -4,6 +4,7 @@ use super::*;
 use crate::decide::stop_gate::fixture;
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::inventory::InventoryRefresh;
+use crate::observe::view::HistoryTimes;
 
 const ALL: [&str; 4] = ["A", "B", "ON1", "ON3"];
 const WARNING_THEN_PAGE: [&str; 2] = ["firing warning", "firing critical"];
@@ -244,6 +245,45 @@ fn ok_to_stop_allows_a_stop_once_the_caution_is_withdrawn() {
     watcher.cluster.changes.clear();
     assert_eq!(severities(&watcher.run(5)), ["firing warning"]);
     assert_eq!(ask_ok_to_stop(&mut watcher).0, "OK to stop any one server");
+}
+
+/// A reload has disabled JetStream on s3, so it looks like a core server, and the others go on without it.
+#[test]
+fn former_peer_with_the_last_copy_may_not_stop_until_it_has_restarted() {
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[]));
+    watcher.run(3);
+    watcher.cluster.disabled.insert(3);
+    watcher.run(10);
+    watcher.cluster.removed.insert(3);
+    watcher.run(700);
+    let stop = StopRequest { servers: vec!["s3".into()], ..StopRequest::default() };
+    let (mut successor, now) = (watcher.successor(), watcher.cluster.now);
+    let history = serde_json::from_value(json!(watcher.pipeline.saved_history(now))).unwrap();
+    successor.pipeline.inherit(history, HistoryTimes { received: now, confirmed: now, now });
+    successor.run(10);
+    for watcher in [&mut watcher, &mut successor] {
+        let (safety, text) = watcher.ok_to_stop(&stop);
+        assert!(safety == Safety::Unsafe && text.contains("explain rejoin"), "{text}");
+        assert_eq!(watcher.ok_to_stop(&StopRequest { keep_messages: false, ..stop.clone() }).0, Safety::Safe);
+        watcher.cluster.restarts.push(3);
+        watcher.run(10);
+        assert_eq!(watcher.ok_to_stop(&stop).0, Safety::Safe);
+    }
+}
+
+/// The usual way to turn a peer into a core server.
+#[test]
+fn peer_that_restarted_without_jetstream_may_stop_after_its_removal() {
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[]));
+    watcher.run(3);
+    watcher.cluster.restarts.push(3);
+    watcher.cluster.disabled.insert(3);
+    watcher.run(10);
+    watcher.cluster.removed.insert(3);
+    watcher.run(10);
+    let (safety, text) =
+        watcher.ok_to_stop(&StopRequest { servers: vec!["s3".into()], ..StopRequest::default() });
+    assert_eq!(safety, Safety::Safe, "{text}");
 }
 
 /// The alerts about a few lost leaf sites can outrank the warning.
