@@ -68,7 +68,8 @@ async def start_standalone(operator: Operator) -> None:
 async def rejoin_after_running_standalone(operator: Operator) -> None:
     servers = operator.servers
     declared = operator.application.streams[:3]
-    values = {"URL": servers.urls[2], "STORE_DIR": "s3", "BACKUP_DIR": "saved", "systemctl stop nats-server": "true"}
+    values = {"STORE_DIR": "s3", "BACKUP_DIR": "saved", "systemctl stop nats-server": "true"}
+    values |= {"URL": servers.urls[2], "OTHER_URL": servers.urls[0]}
     await operator.move_off_s3(declared[1].name)
     await operator.restore_consumers()
     await start_standalone(operator)

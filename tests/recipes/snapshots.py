@@ -3,7 +3,7 @@
 import asyncio
 import signal
 
-from recipes import ALL, Operator, Recipe
+from recipes import AFTER_A_LOSS, ALL, Operator, Recipe
 from saved_streams import (
     later_messages,
     publish,
@@ -44,7 +44,7 @@ async def restore_snapshots(operator: Operator, order: tuple[str, ...]) -> None:
 async def start_the_newest_first(operator: Operator) -> None:
     """Every new message must be kept, and the moved directory must have those of only the newest snapshot."""
     await restore_snapshots(operator, ("s3", "s1", "s2"))
-    await operator.await_catch_up()
+    await operator.await_catch_up(AFTER_A_LOSS)
 
 
 async def rebuild_the_replica_ahead(operator: Operator) -> None:
@@ -64,7 +64,7 @@ async def rebuild_the_replica_ahead(operator: Operator) -> None:
         await servers.stop("s3")
         await servers.run(f"mkdir saved && mv s3/jetstream/APP/streams/{STREAM} {' '.join(logs)} saved")
         await servers.start("s3")
-        await operator.await_catch_up()
+        await operator.await_catch_up(AFTER_A_LOSS)
     await asyncio.sleep(10)
     lost = await later_messages(operator, STREAM, f"saved/{STREAM}")
     await recreate_consumers_ahead(operator)

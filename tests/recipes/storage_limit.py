@@ -72,7 +72,8 @@ async def restart_each(operator: Operator, first: tuple[str, ...] = ()) -> None:
     await fill(operator, "file", first)
     operator.servers.limits["max_file_store"] = RAISED
     for server in reversed(ALL):
-        await operator.gate(server)
+        # An R1 memory consumer cannot get more replicas while the streams are down.
+        await operator.gate(f"{server} --keep-messages=false")
         await restart(operator, server)
     await resume(operator)
 

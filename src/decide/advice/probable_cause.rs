@@ -236,7 +236,7 @@ fn for_lost_routes(name: &str) -> Vec<Advice> {
 fn for_standalone(name: &str) -> Vec<Advice> {
     let action = format!(
         "save what clients have published to {name} before you restart it with its `cluster` block, because it \
-         deletes those messages when it rejoins. Follow these steps"
+         can delete those messages when it rejoins. Follow these steps"
     );
     vec![run_metawatch(&action, "explain standalone")]
 }

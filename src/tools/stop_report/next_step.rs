@@ -1,9 +1,11 @@
 //! What the operator can do about an answer of `ok-to-stop` that waiting is unlikely to change.
 
+use crate::base::code;
 use crate::decide::advice::{shell_quoted, single_quoted};
 use crate::decide::stop_gate::{
     AssetQuorum, DoomedServer, GateDecision, RestartLoss, Safety, StopRequest, Upgrade,
 };
+use crate::observe::inventory::LOSS_SHOWN;
 use crate::observe::wire::version::REDECLARED_FIX;
 
 /// How many streams a suggested command names.
@@ -34,6 +36,7 @@ pub(super) fn all(stop: &StopRequest, decision: &GateDecision) -> impl Iterator<
         loses(RestartLoss::Interest).then(|| interest.to_owned()),
         loses(RestartLoss::Redeclared).then(|| install_new_version(stop)),
         decision.emptied_server.as_deref().filter(|_| loses(RestartLoss::EmptyStore)).map(check_volumes),
+        decision.alerts.iter().any(|it| it.check == code::META_109).then(after_a_loss),
         accept_difference(decision),
     ];
     steps.into_iter().flatten()
@@ -47,6 +50,13 @@ fn save_streams(DoomedServer { server, removed }: &DoomedServer) -> String {
             "Save the streams of {server} before you correct its configuration. Follow `metawatch explain standalone`."
         )
     }
+}
+
+fn after_a_loss() -> String {
+    let minutes = LOSS_SHOWN.as_secs() / 60;
+    format!(
+        "META_109 blocks stops for {minutes} minutes after a loss. Find its cause with `metawatch explain META_109`."
+    )
 }
 
 fn check_volumes(server: &str) -> String {

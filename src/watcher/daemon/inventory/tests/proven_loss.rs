@@ -80,7 +80,7 @@ fn rollout_stops_after_the_first_server_loses_its_store() {
     assert_eq!(watcher.ok_to_stop(&stop(2)).0, Safety::Unknown);
     watcher.run(10);
     let (safety, text) = watcher.ok_to_stop(&stop(2));
-    assert!(safety == Safety::Unsafe && text.contains("META_109"), "{text}");
+    assert!(safety == Safety::Unsafe && text.contains("`metawatch explain META_109`"), "{text}");
 }
 
 #[test]
