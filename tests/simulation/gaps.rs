@@ -298,13 +298,15 @@ impl Queue {
         let reasons = || decision.blocking.iter().flat_map(|it| &it.quorum.because);
         let is_blamed =
             |server: usize| reasons().any(|why| why.starts_with(&format!("s{} is missing", server + 1)));
-        // A consumer whose leader lacks its whole backlog looks like one that has read everything.
+        // A consumer whose leader lacks its whole backlog looks like one that has read everything. Messages that
+        // arrive during the call are newer than the compared ones.
         let has_backlog = |consumer: &Consumer| {
             let awaited = |seq: &u64| *seq > consumer.ack_floor && self.matches(consumer, *seq);
-            sampled[1].stored(consumer.leader).iter().any(awaited)
+            self.stored(consumer.leader).iter().any(awaited)
         };
         let is_behind = |consumer: &Consumer| !consumer.keeps_up && has_backlog(consumer);
-        let may_be_needed = self.consumers.iter().any(|it| !it.keeps_up || it.ack_floor < self.last);
+        let may_be_needed = self.consumers.iter().any(|it| !it.keeps_up || it.ack_floor < self.last)
+            || (1..=self.last).any(|seq| self.is_awaited(seq));
         match decision.safety() {
             _ if (1..3).any(|server| is_complete(server) && is_blamed(server)) => {
                 Outcome::CompleteReplicaBlamed
