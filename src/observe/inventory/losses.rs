@@ -143,7 +143,10 @@ impl ObservedSequence {
         let reuses_sequences = stream.replicas.len() == 1
             && (1..=self.0).contains(&stream.first_sequence)
             && stream.oldest_ns.is_some_and(|oldest_ns| between(self.seen_ns(), oldest_ns) > CLOCK_MARGIN);
-        if stream.sequence < self.0 {
+        if self.2 && stream.replicas.len() == 1 {
+            // The last refresh has seen this R1 stream empty.
+            Some(0)
+        } else if stream.sequence < self.0 {
             Some(stream.sequence)
         } else {
             reuses_sequences.then(|| stream.first_sequence - 1)
@@ -206,12 +209,13 @@ impl StreamSequences {
     }
 
     /// Records a stream's last sequence. Returns the sequences before and after a confirmed message loss. `hosting` is
-    /// called only if there may be one, because it is slow.
+    /// called only if there may be one, because it is slow. `has_meta_leader` is whether the stream's servers have one.
     pub(super) fn follow(
         &mut self,
         stream: &JudgedAsset<'_>,
         before: &Self,
-        hosting: impl FnOnce() -> Hosting,
+        has_meta_leader: bool,
+        hosting: impl Fn() -> Hosting,
     ) -> Option<(u64, u64)> {
         let now = ObservedSequence(held_by_a_quorum(stream), stream.listed_ns / 1_000_000, false);
         // Skip mirrors, which fetch lost messages from their origin again.
@@ -230,7 +234,16 @@ impl StreamSequences {
         // messages. For a replicated stream, two refreshes must also show the lower sequence, because
         // replaying the Raft log can restore messages.
         let is_settled = is_settled(stream);
-        let is_lost = is_settled && (was_lower || stream.replicas.len() == 1);
+        // A server that is killed just after a deletion creates the stream again from its meta log, and applies the
+        // deletion only once it has a meta leader (measured on 2.12.8). That must not page.
+        let may_be_deleted =
+            !stream.in_memory && stream.sequence == 0 && hosting() != Hosting::RestartedUnsafely;
+        let is_confirmed = match stream.replicas.len() {
+            1 if may_be_deleted => was_lower && has_meta_leader,
+            1 => true,
+            _ => was_lower,
+        };
+        let is_lost = is_settled && is_confirmed;
         self.set(stream.key, if is_lost { now } else { ObservedSequence(earlier, seen_ms, is_settled) });
         is_lost.then_some((earlier, lower))
     }

@@ -102,7 +102,11 @@ impl InventoryBuilder<'_> {
         let Inventory { sequences, consumers_ahead, continuity, losses, .. } = &self.refresh.before;
         let (refresh, snapshot) = (self.refresh, self.snapshot);
         let hosting = || refresh.hosting(stream, snapshot);
-        let fallen = self.sequences.follow(stream, sequences, hosting);
+        let has_meta_leader = stream
+            .replicas
+            .keys()
+            .all(|peer| snapshot.servers.get(peer).is_some_and(|it| it.has_meta_leader));
+        let fallen = self.sequences.follow(stream, sequences, has_meta_leader, hosting);
         let delivered = self.ahead.follow(stream, [snapshot, later], consumers_ahead);
         if let Some(numbers) = fallen.max(delivered.map(|delivered| (delivered, stream.sequence))) {
             // Without a restart, a consumer may be ahead since long ago, or since a backup was restored.

@@ -50,6 +50,32 @@ fn intended_changes_raise_nothing() {
     }
 }
 
+/// A server that is killed just after a deletion creates the stream again, and deletes it once it has a meta leader.
+#[test]
+fn deleted_stream_that_briefly_comes_back_empty_raises_nothing() {
+    let after = |is_leaderless: bool, edit: Edit| {
+        losses_after("2.12.8", |watcher| {
+            watcher.cluster.restarts.push(3);
+            watcher.cluster.leaderless = is_leaderless;
+            empty(&mut watcher.cluster);
+            let events = watcher.run(if is_leaderless { 20 } else { 1 });
+            assert_eq!(severities_of("META_109", &events), [""; 0]);
+            watcher.cluster.leaderless = false;
+            edit(&mut watcher.cluster);
+        })
+    };
+    for is_leaderless in [true, false] {
+        assert_eq!(after(is_leaderless, |cluster| drop(cluster.assets.remove("ON3"))), [""; 0]);
+        assert_eq!(after(is_leaderless, |cluster| recreate(cluster, 0)), [""; 0]);
+        assert_eq!(after(is_leaderless, |_| {}), ["firing critical"]);
+        // A busy queue can pass its old sequence meanwhile.
+        assert_eq!(
+            after(is_leaderless, |cluster| cluster.store(3, "ON3", [5_001, 5_000, 0])),
+            ["firing critical"]
+        );
+    }
+}
+
 /// These versions give the emptied stream a new creation time, and publishers may already have passed the old sequence.
 #[test]
 fn stream_that_2_14_4_empties_at_a_restart_pages() {
