@@ -1,5 +1,7 @@
 //! Checks that whoever obeys plain `ok-to-stop`, `check` or the first step of a page loses no message.
 
+#![allow(clippy::disallowed_methods, reason = "a test waits in real time")]
+
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
