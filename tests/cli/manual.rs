@@ -107,7 +107,7 @@ fn explain_shows_crash_advice_on_first_screen() {
     let printed = check(&["explain", "META_001", "crashed"], "", 0, &[], &[]).out;
     let screen = printed.lines().take(23).collect::<Vec<_>>().join("\n");
     let at = |words| screen.find(words).unwrap_or_else(|| panic!("{words} is missing:\n{screen}"));
-    assert!(at("1. Run `metawatch view`") < at("`metawatch explain rejoin`"));
+    assert!(at("1. Run `metawatch history`") < at("`metawatch explain rejoin`"));
     assert!(at("`metawatch explain rejoin`") < at("start the server"));
     assert!(at("start the server") < at("`metawatch explain lost-store`"));
     assert!(at("`metawatch explain lost-store`") < at("systemctl start nats-server"));

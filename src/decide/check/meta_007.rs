@@ -29,8 +29,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     if let Some(held) = &group.unagreed_removal {
         let lacks = join_some(held.lacks.iter().map(|id| group.label_of(*id)));
         let words = format!("the leader of meta group {} no longer lists {lacks}", group.key);
-        let because =
-            vec![format!("too few peers were online to commit the removal of {lacks}, so it had no effect")];
+        let because = vec![format!("too few peers are online to commit the removal of {lacks}")];
         let since = Some(held.streak.since);
         results.push(fault(result, CauseKind::RemovalNotAgreed, words, because).since(since));
         return;

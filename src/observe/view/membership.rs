@@ -131,7 +131,10 @@ impl MembershipEvidence<'_> {
                 let run = server.map(|it| it.member_run.clone()).unwrap_or_default();
                 as_removed(*id, group.peers.get(id), run, from, self.epoch.closed)
             };
-            group.removals.add(lacks.iter().map(removed));
+            // An open alert can name a running server that was no peer even before this watcher started.
+            let is_as_before = !group.knows_all && listed.len() as u64 >= from;
+            let was_peer = |id: &&PeerId| !(is_as_before && self.members.contains_key(id));
+            group.removals.add(lacks.iter().filter(was_peer).map(removed));
         }
         // After a watcher restart, only peers with open alerts are known, and the others must not count as
         // new.
