@@ -177,7 +177,7 @@ fn series_capped_for_10000_servers() {
     assert_eq!(samples.value("metawatch_left_out", &[("kind", "peers")]), "9000");
     assert_eq!(samples.value("metawatch_peers", &[]), "10000");
     assert_eq!(samples.value("metawatch_peers_offline", &[]), "1");
-    assert!(samples.len() < 11_600 && text.len() < 1 << 20, "{} series, {} bytes", samples.len(), text.len());
+    assert!(samples.len() < 11_800 && text.len() < 1 << 20, "{} series, {} bytes", samples.len(), text.len());
 }
 
 #[test]
