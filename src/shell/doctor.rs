@@ -68,7 +68,7 @@ pub(crate) async fn examine_users(
     emit: &mut dyn FnMut(Item),
 ) -> Result<ExaminationResult, Failure> {
     let nats = connect(&config.watching_every(options.settings.rules.interval), Retry::Once).await?;
-    let mut examination = Examination { options, config, emit, view: None };
+    let mut examination = Examination { options, config, emit, view: None, system_account: None };
     examination.connected(Connection::Watching, config, &nats).await;
     let clock = Clock::new();
     let prefix = &options.settings.prefix;
@@ -92,6 +92,7 @@ pub(crate) async fn examine_users(
                 subscriptions.subscribe_to_heartbeats(&nats.client, prefix).await;
                 let mut probe = Probe::new(nats, clock).await;
                 let info = user_info(&mut probe).await;
+                examination.excess_permissions(Connection::Alerts, info.as_ref());
                 examination.alerts(Connection::Alerts, &mut probe, info.as_ref()).await;
                 users.extend(info.map(|info| (Connection::Alerts, info)));
             }
@@ -174,6 +175,8 @@ struct Examination<'a> {
     emit: &'a mut dyn FnMut(Item),
     /// The merged view of the servers' replies; `None` if no server responded.
     view: Option<ClusterView>,
+    /// The name of the system account, if the polling connection is known to be in it.
+    system_account: Option<String>,
 }
 
 impl Examination<'_> {
@@ -217,7 +220,9 @@ impl Examination<'_> {
         if facts.nobody_answers && !probe.client().server_info().auth_required {
             account = account.next(judge::FIRST_SYSTEM_USER_HINT);
         }
+        self.system_account = facts.name.filter(|_| account.outcome == Outcome::Ok).map(str::to_owned);
         (self.emit)(account);
+        self.excess_permissions(Connection::Watching, info);
         if facts.nobody_answers {
             return Visibility::WrongAccount;
         }
@@ -253,6 +258,14 @@ impl Examination<'_> {
             Visibility::WithoutOthers
         } else {
             Visibility::WithOthers
+        }
+    }
+
+    /// Checks whether the user could damage the cluster, which only a user of the system account can.
+    fn excess_permissions(&mut self, connection: Connection, info: Option<&UserInfo>) {
+        let info = info.filter(|info| self.system_account.as_ref() == Some(&info.account));
+        if let Some(item) = info.and_then(|info| rights::removal(connection, info)) {
+            (self.emit)(item);
         }
     }
 

@@ -147,6 +147,43 @@ async fn shipped_config_passes_without_side_effects() {
 }
 
 #[tokio::test]
+async fn warns_of_user_that_may_remove_servers() {
+    let accounts = r#"
+        accounts {
+          SYS { users: [
+            { user: admin, password: admin }
+            { user: wide, password: wide, permissions { publish: ["$SYS.>", "metawatch.>", "$JS.API.*.*"] } }
+            { user: listed, password: listed, permissions { publish: ["$SYS.>", "metawatch.>"] } }
+            { user: denied, password: denied, permissions { publish { deny: ["$JS.API.>"] } } }
+          ] }
+          APP { jetstream: enabled, users: [ { user: app, password: app } ] }
+        }
+        system_account: SYS
+    "#;
+    let cluster = with_accounts_of(accounts).await;
+    let admin = cluster.admin().await.unwrap();
+    let mut removals = admin.subscribe("$JS.API.SERVER.REMOVE").await.unwrap();
+    admin.flush().await.unwrap();
+    for (user, alert_user, expected) in [
+        ("admin", None, Some("account: this user may remove servers")),
+        ("wide", None, Some("account: this user may remove servers")),
+        ("listed", None, None),
+        ("denied", None, None),
+        ("listed", Some("admin"), Some("account: for alerts: this user may remove servers")),
+        // This user is unrestricted too, but the servers accept a removal only from the system account.
+        ("listed", Some("app"), None),
+    ] {
+        let more = alert_user.map(|user| vec!["--alert-user", user, "--alert-password", user]);
+        let (_, report) = run_doctor(&cluster, "s1", user, &more.unwrap_or_default()).await;
+        let mut warnings = found(&report, &["warning"]);
+        warnings.retain(|warning| warning.starts_with("account:"));
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{user}: {report:#}");
+        assert!(expected.is_none_or(|start| warnings[0].starts_with(start)), "{user}: {warnings:?}");
+    }
+    check_undisturbed(&mut removals).await;
+}
+
+#[tokio::test]
 async fn credentials_checked_on_each_server() {
     let cluster = alone(Layout::cluster(1)).await;
     let mut other = Server::new();
@@ -403,6 +440,7 @@ async fn detects_wrong_or_indirect_system_account_access() {
     let cluster = with_accounts("service-export.conf").await;
     let (_, report) = run_doctor(&cluster, "s1", "monitor", &[]).await;
     assert!(has_item(&report, "account", "note", "MONITORING imports the requests"), "{report:#}");
+    assert!(!report.to_string().contains("may remove servers"), "{report:#}");
     assert!(has_item(&report, "group", "ok", "3 of 3 peers online"), "{report:#}");
 }
 

@@ -55,17 +55,17 @@ async fn documented_steps_set_up_permissions_and_exports() {
 
 #[tokio::test]
 async fn quick_start_works_with_credentials_file() {
-    follow_quick_start(&nsc_steps("docs/start.md")).await;
+    follow_quick_start(&nsc_steps("docs/start.md"), false).await;
 }
 
 #[tokio::test]
 async fn quick_start_works_with_restricted_user() {
     // docs/permissions.md tells readers who followed the quick start to edit their existing user.
     let restrict = nsc_steps("docs/permissions.md").replace("nsc add user", "nsc edit user");
-    follow_quick_start(&(nsc_steps("docs/start.md") + &restrict)).await;
+    follow_quick_start(&(nsc_steps("docs/start.md") + &restrict), true).await;
 }
 
-async fn follow_quick_start(create_user: &str) {
+async fn follow_quick_start(create_user: &str, is_restricted: bool) {
     if Command::new("nats").arg("--version").output().is_err() {
         return skipped("the quick start in operator mode, because there is no nats CLI");
     }
@@ -92,6 +92,17 @@ async fn follow_quick_start(create_user: &str) {
                 (log.contains("forwarding to"), log.into())
             })
             .await;
+            // As the guide says, `doctor` warns about the user until it is restricted.
+            let output = cluster.output(&step);
+            let printed = String::from_utf8_lossy(&output.stdout);
+            let has_only_that_warning =
+                printed.contains("may remove servers") && printed.contains("\n1 warning\n");
+            assert_eq!(
+                (output.status.success(), has_only_that_warning),
+                (is_restricted, !is_restricted),
+                "{printed}"
+            );
+            continue;
         }
         cluster.run(&step);
     }

@@ -6,6 +6,8 @@ use crate::base::name::printable;
 
 /// The inbox prefix that the users in our example configurations may subscribe to.
 pub(crate) const SHIPPED_INBOX: &str = "_METAWATCH";
+/// The request that removes a server from the meta group.
+const REMOVE_SERVER: &str = "$JS.API.SERVER.REMOVE";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Importance {
@@ -230,6 +232,20 @@ pub fn replies(info: &UserInfo) -> Option<Item> {
         "add allow_responses: true to the permissions of this user (nsc: --allow-pub-response)"
     };
     (!info.may_respond()).then(|| Item::new("right", Outcome::Note, text).next(next))
+}
+
+/// Warns if this user of the system account may remove servers, as every unrestricted user may. That is read
+/// from the user info, because trying it could remove one. The servers ignore the request from other accounts.
+/// Source: nats-server 2.15, `server/jetstream_api.go` (`jsLeaderServerRemoveRequest`).
+pub(crate) fn removal(connection: Connection, info: &UserInfo) -> Option<Item> {
+    let text = format!(
+        "{}this user may remove servers from the meta group, which metawatch never does",
+        connection.label()
+    );
+    let next = "restrict the user to the permissions in `metawatch example user.conf`. For nsc, see \
+        \"Permissions\" in the manual. Keep a separate user for administration";
+    info.may(Operation::Publish, REMOVE_SERVER)
+        .then(|| Item::new("account", Outcome::Warning, text).next(next))
 }
 
 /// Returns a sample alert subject, for testing the publish permission and for finding out who subscribes to

@@ -83,7 +83,13 @@ async fn quick_start_delivers_crash_notification() {
             watch.expect_status(Status::Ok).await;
         } else {
             let output = command.output().await.unwrap();
-            assert!(output.status.success(), "$ {step}\n{output:?}");
+            // As the guide says, `doctor` warns about the user, which isn't restricted yet.
+            let printed = String::from_utf8_lossy(&output.stdout);
+            let is_doctor = step.starts_with("metawatch doctor");
+            assert_eq!(output.status.code(), Some(i32::from(is_doctor)), "$ {step}\n{output:?}");
+            let has_only_that_warning =
+                printed.contains("may remove servers") && printed.contains("\n1 warning\n");
+            assert_eq!(has_only_that_warning, is_doctor, "$ {step}\n{printed}");
         }
     }
     wait_for_critical(&pager, "TEST").await;
