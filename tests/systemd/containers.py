@@ -53,20 +53,15 @@ def the_image_pages(site):
     assert machine.run("docker stop metawatch metawatch-forward >/dev/null; docker wait metawatch metawatch-forward") == "0\n0"
 
 
-def a_volume_keeps_the_history(site):
+def the_volumes_keep_the_state(site):
     """The server that crashed in the previous step is still down."""
-    machine, manual = site.machine, (REPOSITORY / "docs/install.md").read_text()
-    create, flags = re.search(r"create a directory with `(.+?)`, and add `(.+?)`", manual).groups()
-    arguments = re.search(r"^docker run (.* --name metawatch .*)$", manual, re.MULTILINE)[1]
-    history = "docker exec metawatch /metawatch history --format json"
-    site.type(create)
-    incidents = []
-    for _ in range(2):
-        site.type(f"docker rm metawatch && docker run {flags} {arguments}")
-        until("an incident", lambda: "META_001" in machine.output(history))
-        incidents.append(re.findall(r'"incident": ?"(\w+)"', machine.run(history)))
-        machine.run("docker stop metawatch")
-    assert incidents[0] and incidents[0] == incidents[1], incidents
+    machine, history = site.machine, "docker exec metawatch /metawatch history --format json"
+    incident = site.pages(0)[-1]["incident"]
+    for volume, file in (("metawatch", "metawatch.json"), ("metawatch-forward", "forward.json")):
+        machine.run(f"test -s $(docker volume inspect --format '{{{{.Mountpoint}}}}' {volume})/{file}")
+    site.type(f"docker rm metawatch metawatch-forward\n{commands('Container')[0]}")
+    until("the same incident", lambda: incident in machine.output(history))
+    machine.run("docker stop metawatch metawatch-forward")
 
 
 def compose_pages(site):
@@ -84,4 +79,4 @@ def compose_pages(site):
     machine.run(f"{COMPOSE} down")
 
 
-STEPS = (docker_starts, compose_does_not_pull_a_strangers_image, the_image_pages, a_volume_keeps_the_history, compose_pages)
+STEPS = (docker_starts, compose_does_not_pull_a_strangers_image, the_image_pages, the_volumes_keep_the_state, compose_pages)
