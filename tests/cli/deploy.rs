@@ -331,6 +331,15 @@ fn kubernetes_files_require_system_name() {
     assert!(metawatch::system::SystemId::parse(&placeholder).is_err(), "{placeholder}");
 }
 
+/// `--listen-host` would serve the status page, which names every account's streams, to all pods.
+#[test]
+fn kubernetes_files_keep_status_page_private() {
+    for file in files(&root().join("examples/deploy/kubernetes")) {
+        let text = fs::read_to_string(&file).unwrap();
+        assert!(!text.contains("LISTEN_HOST") && !text.contains("listen-host"), "{}", file.display());
+    }
+}
+
 #[test]
 fn example_prints_every_shipped_file() {
     let list = metawatch(&["example"]);

@@ -39,6 +39,7 @@ class Site:
         self.crashing, self.cut_off, self.slow = set(), set(), set()
         self.acks = {stream: {} for stream in STREAMS}
         self.chart_accounts = self.reloader = None
+        self.host_numbers = itertools.count(len(SERVERS) + 1)
 
     def note(self, text):
         with (self.folder / "story.log").open("a") as file:
@@ -49,6 +50,9 @@ class Site:
 
     def host(self, server):
         return f"127.{os.getpid() % 200 + 1}.{self.number}.{SERVERS.index(server) + 1}"
+
+    def new_host(self):
+        return f"127.{os.getpid() % 200 + 1}.{self.number}.{next(self.host_numbers)}"
 
     def server_command(self, server):
         """Each route leads through a proxy, and the advertised address leads to no way around it."""
@@ -262,7 +266,7 @@ class Site:
         if CHART:
             await self.helm("upgrade", "--reuse-values", "--values", "-", text=values)
         else:
-            patch = json.dumps(yaml.safe_load(values)["podDisruptionBudget"]["patch"])
+            patch = json.dumps([{"op": "add", "path": "/spec", "value": yaml.safe_load(values)["metawatchGuard"]["budget"]}])
             await self.kubectl("patch", "poddisruptionbudget", "nats", "--type=json", "--patch", patch)
         await until("an open gate", self.gate_is_open)
 
@@ -270,7 +274,7 @@ class Site:
         await self.kubectl("delete", "deployment", "metawatch-gate")
         await self.kubectl("label", "namespace", self.name, "metawatch-guard-")
         if CHART:
-            await self.helm("upgrade", "--reuse-values", "--set-json", "podDisruptionBudget.patch=[]")
+            await self.helm("upgrade", "--reuse-values", "--set", "podDisruptionBudget.addMetawatch.$tplYamlSpread=")
         else:
             await self.kubectl("delete", "poddisruptionbudget", "nats")
             await self.kubectl("apply", "--filename", pathlib.Path(__file__).with_name("nats.yaml"))

@@ -14,19 +14,30 @@ import time
 import traceback
 
 import nats
+import total_loss
+from budget import guard_a_customized_budget
 from cluster import CHART, GAP_MAX, SERVERS, Site
 from kubelet import Kubelet, is_ready
-from layouts import add_and_remove_only_the_user, switch_to_the_deployment
+from layouts import (
+    add_and_remove_only_the_user,
+    switch_from_sidecars,
+    upgrade_from_a_deployment,
+)
 from plane import Plane, until
 from policy import Policy
 from restore import copy_a_stopped_store, restore_a_store
-from total_loss import lose_streams_behind_the_service, lose_streams_beside_sidecars
 from values import follow_every_procedure
 
 FAULTS = ("cut off", "lagging", "crashing")
 # A fault begins this long before the rollout or the drain, and ends this long after their start.
 LEAD, LASTS = 15, 45
-NEED_CHART = (switch_to_the_deployment, add_and_remove_only_the_user)
+NEED_CHART = (
+    switch_from_sidecars,
+    add_and_remove_only_the_user,
+    guard_a_customized_budget,
+    total_loss.lose_streams_and_the_sidecars,
+    total_loss.lose_streams_and_attach_the_volume_late,
+)
 
 
 async def stays(what, condition, seconds=15):
@@ -215,8 +226,10 @@ async def everything(kubelet, options):
         scale_to_zero,
         restore_a_store,
         copy_a_stopped_store,
-        lose_streams_behind_the_service,
-        lose_streams_beside_sidecars,
+        total_loss.lose_streams_behind_the_service,
+        total_loss.lose_streams_beside_sidecars,
+        total_loss.lose_streams_and_the_stateful_set,
+        upgrade_from_a_deployment,
         *NEED_CHART,
     )
     attempts = [attempt(promise.__name__.replace("_", "-"), promise) for promise in promises]

@@ -10,6 +10,7 @@ from cluster import CHART
 
 GUIDE = pathlib.Path(__file__).parents[2] / "docs/kubernetes.md"
 SIDECARS, DEPLOYMENT, SWITCH = "Sidecars in the NATS chart", "Watchers without sidecars", "Switching from sidecars"
+UPGRADE = "Upgrading from a Deployment"
 OWN_VALUES = "own-values.yaml"
 TOOLS = """
 exec 2>&1

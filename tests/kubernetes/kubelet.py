@@ -19,10 +19,29 @@ def is_ready(pod):
 
 class Kubelet:
     def __init__(self, plane):
-        self.plane, self.sites, self.pods, self.running = plane, {}, {}, {}
+        self.plane, self.sites, self.pods, self.running, self.claims = plane, {}, {}, {}, {}
+
+    async def provision(self):
+        """Creates a volume for each new claim of a site, as a storage driver would. Kubernetes then binds the two."""
+        path = "/api/v1/persistentvolumeclaims?watch=1&resourceVersion=0&timeoutSeconds=86400"
+        async with self.plane.http.get(path) as changes:
+            async for change in (json.loads(line) async for line in changes.content):
+                own, spec = change["object"]["metadata"], change["object"]["spec"]
+                if change["type"] == "ADDED" and own["namespace"] in self.sites and "volumeName" not in spec:
+                    directory = self.sites[own["namespace"]].folder / "volumes" / own["uid"]
+                    self.claims[own["namespace"], own["name"]] = directory
+                    volume = {
+                        "accessModes": spec["accessModes"], "capacity": spec["resources"]["requests"],
+                        "hostPath": {"path": str(directory)},
+                        "claimRef": {key: own[key] for key in ("namespace", "name", "uid")},
+                    }
+                    body = {"metadata": {"name": own["uid"]}, "spec": volume}
+                    status, answer = await self.plane.api("POST", "/api/v1/persistentvolumes", body)
+                    assert status == 201, answer
 
     async def watch(self):
         async with aiohttp.ClientSession() as self.http, asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.provision())
             async with self.plane.http.get("/api/v1/pods?watch=1&resourceVersion=0&timeoutSeconds=86400") as changes:
                 async for line in changes.content:
                     change = json.loads(line)
@@ -48,6 +67,7 @@ class Pod:
         self.site, self.path = kubelet.sites[namespace], f"/api/v1/namespaces/{namespace}/pods/{self.name}"
         self.is_server, self.log = self.container["name"] == "nats", self.site.folder / f"{self.name}.log"
         self.deleted, self.process = asyncio.Event(), None
+        self.listen = f"{self.site.new_host()}:7778"
 
     async def live(self):
         container = asyncio.create_task(self.keep_running())
@@ -72,7 +92,7 @@ class Pod:
         for container in self.spec["containers"][1:]:
             if container["name"] == "metawatch":
                 words, log = [os.environ["METAWATCH"], *container["args"]], self.log.with_suffix(".sidecar.log")
-                return await spawn(words, log, self.variables(container) | {"METAWATCH_CONNECTION_NAME": self.name})
+                return await spawn(words, log, self.variables(container))
         return None
 
     async def keep_running(self):
@@ -100,13 +120,23 @@ class Pod:
             if self.is_server:
                 value = value.replace("//127.0.0.1:", f"//{self.site.host(self.name)}:")
             own[name] = value.replace("/etc/metawatch", str(self.site.folder))
-        unshared = {"METAWATCH_STATE": "none", "METAWATCH_FORWARD_STATE": "none", "METAWATCH_LISTEN": "127.0.0.1:0"}
-        return {name: unshared.get(name, value) for name, value in own.items()}
+        for name in own.keys() & {"METAWATCH_STATE", "METAWATCH_FORWARD_STATE"}:
+            mount_path, file = os.path.split(own[name])
+            own[name] = str(self.directory(container, mount_path) / file)
+        if "METAWATCH_LISTEN" in own:
+            own |= {"METAWATCH_LISTEN": self.listen, "METAWATCH_CONNECTION_NAME": self.name}
+        return own
+
+    def directory(self, container, mount_path):
+        """Returns the directory of a volume, which only this pod has unless it comes from a claim."""
+        name = next(it["name"] for it in container["volumeMounts"] if it["mountPath"] == mount_path)
+        claim = next(it for it in self.spec["volumes"] if it["name"] == name).get("persistentVolumeClaim")
+        return self.kubelet.claims[self.site.name, claim["claimName"]] if claim else self.site.folder / "volumes" / self.uid
 
     async def probe(self):
         began, startup = time.monotonic(), self.container.get("startupProbe")
         readiness = self.container.get("readinessProbe", {})
-        if not self.is_server and "exec" not in readiness:
+        if not readiness:
             return await self.report(True)
         if startup:
             await asyncio.sleep(startup["initialDelaySeconds"])
@@ -126,7 +156,8 @@ class Pod:
         try:
             async with asyncio.timeout(probe["timeoutSeconds"]):
                 if "httpGet" in probe:
-                    url = f"http://{self.site.host(self.name)}:8222{probe['httpGet']['path']}"
+                    address = f"{self.site.host(self.name)}:8222" if self.is_server else self.listen
+                    url = f"http://{address}{probe['httpGet']['path']}"
                     async with self.kubelet.http.get(url) as answer:
                         return answer.status == 200
                 words = [os.environ["METAWATCH"], *probe["exec"]["command"][1:]]

@@ -6,14 +6,19 @@ import json
 import os
 import re
 import time
-from datetime import UTC, datetime
 
 import guide
-from aiohttp import web
+import yaml
 from cluster import GAP_MAX, SERVERS
-from guide import DEPLOYMENT, OWN_VALUES, SIDECARS, SWITCH, ask_helm, follow
-from plane import free_port, until
-from total_loss import expect_heartbeat, replace_all_pods, start_and_create_a_stream
+from guide import DEPLOYMENT, OWN_VALUES, SIDECARS, SWITCH, UPGRADE, ask_helm, follow
+from pager import forwarders
+from plane import until
+from total_loss import (
+    expect_heartbeat,
+    expect_watchers,
+    replace_nats_pods,
+    start_and_create_a_stream,
+)
 
 ACCOUNTS = {"SYS": {}, "APP": {"jetstream": True, "users": [{"user": "app", "password": "app"}]}}
 
@@ -50,61 +55,50 @@ def sidecars(site):
     return sum(it["name"] == "metawatch" for pod in site.pods().values() for it in pod["spec"]["containers"])
 
 
-async def expect_watchers(site, count):
-    await expect_heartbeat(site, f"{count} watchers", lambda it: it["watchers"] == count and it["status"] == "ok")
-
-
 async def past_incidents(site):
     user = f"--server={site.urls[1]}", "--user=metawatch", "--password=metawatch", "--inbox-prefix=_METAWATCH"
     history = await site.plane.run(os.environ["METAWATCH"], "history", "--format=json", *user)
     return set(re.findall(r'"incident": ?"(\w+)"', history))
 
 
-@contextlib.asynccontextmanager
-async def forwarders(site):
-    """Runs forward.yaml with a mock Alertmanager, and yields the names of the critical alerts that have fired there."""
-    pages, port, application = [], free_port(), web.Application()
-
-    async def receive(request):
-        alerts = await request.json()
-        site.note(f"Alertmanager receives {alerts}")
-        # A resolution has an end in the past. A new forwarder sends some at once, such as that of an earlier crash.
-        firing = (it for it in alerts if "endsAt" not in it or datetime.fromisoformat(it["endsAt"]) > datetime.now(UTC))
-        pages.extend(it["labels"]["alertname"] for it in firing if it["labels"]["severity"] == "critical")
-        return web.Response()
-
-    application.router.add_post("/api/v2/alerts", receive)
-    runner = web.AppRunner(application)
-    await runner.setup()
-    try:
-        await web.TCPSite(runner, "127.0.0.1", port).start()
-        mock = f" - --alertmanager=http://127.0.0.1:{port}\n"
-        manifest = re.sub(r"(?: +- --alertmanager=.*\n)+", " " * 11 + mock, await site.example("forward.yaml"))
-        await site.kubectl("apply", "--filename", "-", text=manifest)
-        yield pages
-    finally:
-        await runner.cleanup()
+async def crash_and_recover(site, watchers):
+    """Returns the history afterwards. Watchers that start later can have it only from the state of the current ones."""
+    await expect_watchers(site, watchers)
+    site.break_server("nats-0", "crashing")
+    await expect_heartbeat(site, "an alert for the crash", lambda it: it["active"])
+    site.mend()
+    await expect_watchers(site, watchers)
+    await until("three ready servers", site.all_ready)
+    return await past_incidents(site)
 
 
-async def switch_to_the_deployment(site):
+async def upgrade_from_a_deployment(site):
+    """The StatefulSet takes over from a Deployment with an emptyDir, without a page and with its history."""
+    old, service = yaml.safe_load_all((await site.example("deployment.yaml")).replace("<a unique name>", site.name))
+    old |= {"kind": "Deployment", "spec": {key: old["spec"][key] for key in ("replicas", "selector", "template")}}
+    old["spec"]["template"]["spec"]["volumes"].append({"name": "state", "emptyDir": {}})
+    await site.kubectl("apply", "--filename", "-", text=yaml.safe_dump_all([old, service]))
+    incidents = await crash_and_recover(site, watchers=2)
+    async with forwarders(site) as pages:
+        await follow(site, UPGRADE)
+        await expect_watchers(site, 2)
+        pods = await site.kubectl("get", "pods", "--selector=app.kubernetes.io/name=metawatch", "--output=name")
+        assert pods.split() == ["pod/metawatch-0", "pod/metawatch-1"], pods
+        assert incidents and incidents <= await past_incidents(site) and not pages, (incidents, pages)
+
+
+async def switch_from_sidecars(site):
     """Nobody is locked out or paged, the guard lets the rollout finish, and lost streams page afterwards."""
     await begin_without_the_user(site)
     await follow(site, SIDECARS)
     await until("servers with the user", lambda: accepted_by(site, len(SERVERS)))
-    await expect_watchers(site, 3)
-    # Only the sidecars see this crash, so the Deployment's watchers can have it only from their state.
-    site.break_server("nats-0", "crashing")
-    await expect_heartbeat(site, "an alert for the crash", lambda it: it["active"])
-    site.mend()
-    await expect_watchers(site, 3)
-    await until("three ready servers", site.all_ready)
-    incidents = await past_incidents(site)
+    incidents = await crash_and_recover(site, watchers=4)
     await guide.install_guard(site)
     await until("an open gate", site.gate_is_open)
     async with forwarders(site) as pages:
         old, rejected, began = set(site.uids().values()), rejections(site), time.monotonic()
         await follow(site, DEPLOYMENT)
-        await expect_watchers(site, 5)
+        await expect_watchers(site, 6)
         switch = asyncio.create_task(follow(site, SWITCH))
         try:
             while not switch.done():
@@ -128,13 +122,13 @@ async def switch_to_the_deployment(site):
             await guide.paste(site, command)
             assert await ask_helm(site, "manifest") == manifest, command
 
-        await replace_all_pods(site, watchers=2)
+        await replace_nats_pods(site, watchers=2)
         await start_and_create_a_stream(site)
         await until("a page for the lost streams", lambda: "META_105" in pages, 90)
 
 
 async def add_and_remove_only_the_user(site):
-    """Without its last part, nats-values.yaml adds the user for the Deployment, and an upgrade removes that user."""
+    """Without its last part, nats-values.yaml adds the user for deployment.yaml, and an upgrade removes that user."""
     own = await begin_without_the_user(site)
     began = time.monotonic()
     await guide.add_only_the_user(site)
@@ -148,5 +142,8 @@ async def add_and_remove_only_the_user(site):
     await site.helm("upgrade", "--values", own)
     await until("the rollout", lambda: site.all_ready() and old.isdisjoint(site.uids().values()), 600)
     assert await accepted_by(site, 0) and "metawatch" not in (await ask_helm(site, "manifest")).lower()
+    assert await site.kubectl("get", "pvc", "--output=name")
+    await guide.paste(site, *guide.commands(guide.steps("Remove metawatch")[5]))
+    assert not await site.kubectl("get", "pvc", "--output=name")
     gap, lost = await site.judge(began)
     assert gap <= GAP_MAX and not lost, (gap, lost)

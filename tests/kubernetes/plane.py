@@ -13,7 +13,10 @@ import time
 
 import aiohttp
 
-CONTROLLERS = "statefulset,deployment,replicaset,disruption,endpointslice,serviceaccount,garbagecollector"
+CONTROLLERS = (
+    "statefulset,deployment,replicaset,disruption,endpointslice,serviceaccount,garbagecollector,"
+    "persistentvolume-binder,pvc-protection"
+)
 PR_SET_PDEATHSIG = 1
 
 

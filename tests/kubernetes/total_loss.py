@@ -1,16 +1,20 @@
-"""The watchers of deployment.yaml, with and without the sidecars, when all NATS pods return with empty volumes."""
+"""Every layout must page when all NATS pods return with empty volumes, even if the watchers were replaced too."""
 
 import asyncio
 import contextlib
 import functools
 import json
+import os
 import shutil
 import signal
 
 import nats
 import yaml
 from cluster import CHART, SERVERS
+from pager import forwarders
 from plane import until
+
+WITH_VOLUME = "nats-metawatch-0"
 
 
 async def install_sidecars(site):
@@ -49,6 +53,10 @@ async def expect_heartbeat(site, what, condition):
         await client.close()
 
 
+async def expect_watchers(site, count):
+    await expect_heartbeat(site, f"{count} watchers", lambda it: it["watchers"] == count and it["status"] == "ok")
+
+
 def pages_for_lost_streams(heartbeat):
     return any((it["check"], it["severity"]) == ("META_105", "critical") for it in heartbeat["active"])
 
@@ -64,15 +72,18 @@ def frozen(processes):
             process.send_signal(signal.SIGCONT)
 
 
-async def replace_all_pods(site, watchers):
-    """Returns once the new pods exist. Their servers start after `site.mend()`."""
-    await site.install_watchers()
-    await expect_heartbeat(site, "healthy watchers", lambda it: it["watchers"] == watchers and it["status"] == "ok")
+async def replace_nats_pods(site, watchers, and_all_others=False):
+    """Returns once the new NATS pods exist. Pods that return under their old names start after `site.mend()`."""
+    await expect_watchers(site, watchers)
     await asyncio.sleep(15)
     old = set(site.uids().values())
-    for server in SERVERS:
-        site.break_server(server, "crashing")
-    await site.kubectl("delete", "pod", "--wait=false", *SERVERS)
+    # As in a power failure, no watcher sees the servers stop or gets to save anything more.
+    lost = [*site.processes] if and_all_others else SERVERS
+    site.crashing |= {*lost}
+    for process in (*site.sidecars.values(), *map(site.processes.get, lost)):
+        if process and process.returncode is None:
+            process.kill()
+    await site.kubectl("delete", "pod", "--wait=false", *(["--all"] if and_all_others else SERVERS))
     await until("new pods", lambda: len(site.uids()) == len(SERVERS) and old.isdisjoint(site.uids().values()))
     for server in SERVERS:
         shutil.rmtree(site.folder / server)
@@ -80,25 +91,66 @@ async def replace_all_pods(site, watchers):
 
 
 async def start_and_create_a_stream(site):
-    site.mend()
+    site.crashing -= {*SERVERS}
     config = json.dumps({"name": "FILE", "num_replicas": 3})
     await until("a new stream", functools.partial(site.ask, "$JS.API.STREAM.CREATE.FILE", config))
 
 
 async def lose_streams_behind_the_service(site):
     """The Service has no endpoints until a pod is ready, so an application that connects directly is faster."""
-    await replace_all_pods(site, watchers=2)
+    await site.install_watchers()
+    await replace_nats_pods(site, watchers=2)
     with frozen([process for name, process in site.processes.items() if name not in SERVERS]):
         await start_and_create_a_stream(site)
         await until("three ready servers", site.all_ready)
     await expect_heartbeat(site, "a page for the lost streams", pages_for_lost_streams)
 
 
-async def lose_streams_beside_sidecars(site):
-    """The new sidecars have no state, so this pages only if the Deployment's watchers are back before they elect."""
-    await install_sidecars(site)
-    await replace_all_pods(site, watchers=5)
-    with frozen([site.sidecars[server] for server in SERVERS]):
+async def lose_streams_and_all_pods(site, watchers, meanwhile=None):
+    """The watchers with volumes start after `meanwhile`, or else together with the servers."""
+    async with forwarders(site) as pages:
+        await replace_nats_pods(site, watchers, and_all_others=True)
+        if not meanwhile:
+            site.mend()
         await start_and_create_a_stream(site)
-        await asyncio.sleep(5)
-    await expect_heartbeat(site, "a page from five watchers", lambda it: it["watchers"] == 5 and pages_for_lost_streams(it))
+        if meanwhile:
+            await meanwhile()
+            site.mend()
+        await until("a page for the lost streams", lambda: "META_105" in pages, 90)
+    await expect_heartbeat(site, "all watchers", lambda it: it["watchers"] == watchers and pages_for_lost_streams(it))
+    user = f"--server={site.urls[1]}", "--user=metawatch", "--password=metawatch", "--inbox-prefix=_METAWATCH"
+    printed = await site.plane.run("sh", "-c", '"$@"; test $? = 2', "sh", os.environ["METAWATCH"], "check", *user)
+    assert printed.startswith("CRITICAL"), printed
+
+
+async def lose_streams_and_the_stateful_set(site):
+    await site.install_watchers()
+    await lose_streams_and_all_pods(site, 2, lambda: until("three ready servers", site.all_ready))
+
+
+async def lose_streams_and_the_sidecars(site):
+    await install_sidecars(site)
+    await lose_streams_and_all_pods(site, 4)
+
+
+async def lose_streams_and_attach_the_volume_late(site):
+    """The only saved state is that of a reserve, which returns after the new sidecars have elected one of their own."""
+    await install_sidecars(site)
+    site.break_server(WITH_VOLUME, "crashing")
+    await expect_watchers(site, 3)
+    shutil.rmtree(site.kubelet.claims[site.name, f"metawatch-state-{WITH_VOLUME}"])
+    site.mend()
+    await lose_streams_and_all_pods(site, 4, lambda: expect_watchers(site, 3))
+
+
+async def lose_streams_beside_sidecars(site):
+    """The watchers of deployment.yaml keep running, but reconnect only after the new sidecars have elected one."""
+    await install_sidecars(site)
+    await site.install_watchers()
+    # Only the chart renders the sidecars' watcher with a volume.
+    watchers = 6 if CHART else 5
+    await replace_nats_pods(site, watchers)
+    with frozen([process for name, process in site.processes.items() if name not in SERVERS]):
+        await start_and_create_a_stream(site)
+        await expect_watchers(site, 3)
+    await expect_heartbeat(site, "a page", lambda it: it["watchers"] == watchers and pages_for_lost_streams(it))

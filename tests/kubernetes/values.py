@@ -16,11 +16,12 @@ from guide import DEPLOYMENT, OWN_VALUES, SIDECARS, SWITCH, follow, paste, steps
 
 MONITORING = "monitoring.coreos.com"
 ERRORS = "If Helm reports an error"
+HASH = "$2a$04$" + "a" * 53
 OWN = {
     "config": {"cluster": {"enabled": True}, "jetstream": {"enabled": True}},
     "natsBox": {"enabled": False},
     "statefulSet": {"patch": [{"op": "replace", "path": "/spec/replicas", "value": 0}]},
-    # guard-values.yaml replaces this list, so the order of the files matters.
+    # guard-values.yaml must keep this list.
     "podDisruptionBudget": {"patch": [{"op": "add", "path": "/metadata/labels/team", "value": "messaging"}]},
 }
 
@@ -72,13 +73,18 @@ class Release:
 
 
 def settings_in(text, prefix=""):
-    return {prefix + name: yaml.safe_load(value) for name, value in re.findall(r"`([\w.]+)` to `([^`]+)`", text)}
+    return {prefix + name: yaml.safe_load(value) for name, value in re.findall(r"`([\w.-]+)` to `([^`]+)`", text)}
 
 
 def sidecar_variables(objects):
     """Returns nothing if the pods have no sidecar."""
     containers = objects["StatefulSet", "nats"]["spec"]["template"]["spec"]["containers"]
     return {it["name"]: it.get("value") for one in containers if one["name"] == "metawatch" for it in one["env"]}
+
+
+def system_users(objects):
+    config = yaml.safe_load(re.sub(r": (\$\w+)", r': "\1"', objects["ConfigMap", "nats-config"]["data"]["nats.conf"]))
+    return config["accounts"]["$SYS"]["users"]
 
 
 def users(objects):
@@ -104,22 +110,24 @@ async def deployment(release):
     assert users(objects) == ["metawatch"] and not sidecar_variables(objects)
 
 
-async def prepare_the_switch(release, edits=None):
+async def prepare_the_switch(release):
     await release.install()
     await follow(release, SIDECARS)
     await guide.install_guard(release)
-    await follow(release, DEPLOYMENT, edits)
+    await follow(release, DEPLOYMENT)
 
 
 async def expect_only_the_sidecars_gone(release):
     objects = await release.objects_from_files()
     assert users(objects) == ["metawatch"] and guards_drains(objects)
-    assert not sidecar_variables(objects) and ("PodMonitor", "nats-metawatch") not in objects
+    assert not sidecar_variables(objects) and not [kind for kind, name in objects if name == "nats-metawatch"]
+    assert "nats-metawatch" not in await paste(release, "kubectl get pvc")
 
 
 async def switch(release):
     await prepare_the_switch(release)
-    await paste(release, "kubectl scale deployment metawatch --replicas 0")
+    await paste(release, "kubectl scale statefulset metawatch --replicas 0")
+    assert "nats-metawatch" in await paste(release, "kubectl get pvc")
     printed = await follow(release, SWITCH)
     await expect_only_the_sidecars_gone(release)
     assert "warning" not in printed.lower(), f"{len(printed)} bytes: {printed[:500]}"
@@ -127,31 +135,9 @@ async def switch(release):
 
 async def switch_after_a_failed_rollout(release):
     await prepare_the_switch(release)
-    await paste(release, """kubectl patch deployment metawatch --patch '{"spec": {"progressDeadlineSeconds": 1}}'""")
     before, (block,) = await release.objects(), guide.commands(steps(SWITCH)[2])
-    assert "exceeded its progress deadline" in await paste(release, block, succeeds=False)
+    assert "timed out" in await paste(release, block.replace("--timeout=5m", "--timeout=1s"), succeeds=False)
     assert sidecar_variables(before) and await release.objects() == before
-
-
-async def switch_to_a_stateful_set(release):
-    def add_volumes(_):
-        file = release.folder / "deployment.yaml"
-        watchers, service = yaml.safe_load_all(file.read_text())
-        pod = watchers["spec"]["template"]["spec"]
-        pod["volumes"] = [it for it in pod["volumes"] if it["name"] != "state"]
-        claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "64Mi"}}}
-        claims = [{"metadata": {"name": "state"}, "spec": claim}]
-        watchers["spec"] |= {"serviceName": "metawatch", "volumeClaimTemplates": claims}
-        file.write_text(yaml.safe_dump_all([watchers | {"kind": "StatefulSet"}, service]))
-
-    await prepare_the_switch(release, {3: add_volumes})
-    await paste(release, "kubectl scale statefulset metawatch --replicas 0")
-    step = steps(SWITCH)[2]
-    words = re.search(r"replace `(\w+)` with `(\w+)`", step)
-    assert words, "the guide must say what to change for a StatefulSet"
-    await paste(release, guide.commands(step)[0].replace(*words.groups()))
-    guide.delete_pod_template(release)
-    await expect_only_the_sidecars_gone(release)
 
 
 async def guard_and_removal(release):
@@ -159,7 +145,9 @@ async def guard_and_removal(release):
     await follow(release, SIDECARS)
     unguarded = await release.objects()
     await guide.install_guard(release)
-    assert guards_drains(await release.objects_from_files()) and not guards_drains(unguarded)
+    guarded = await release.objects_from_files()
+    assert guards_drains(guarded) and not guards_drains(unguarded)
+    assert guarded["PodDisruptionBudget", "nats"]["metadata"]["labels"]["team"] == "messaging"
 
     row = guide.table_row("When the guard blocks", "Remove step B")
     command, file = re.search(r"`(kubectl .*?)`, then \[upgrade\]\S+ without `(\S+)`", row).groups()
@@ -170,6 +158,19 @@ async def guard_and_removal(release):
     assert "with only YOUR_VALUES" in steps("Remove metawatch")[3]
     await release.upgrade(without=[file, "metawatch-values.yaml"])
     assert await release.objects() == original
+
+
+async def guard_with_a_name_override(release):
+    """Each step fails instead of installing a guard that selects no server."""
+    original = await release.install({"nameOverride": "broker", "fullnameOverride": "nats"})
+    (step_a,), (create, apply) = (guide.commands(guide.section(step)) for step in ("Step A", "Step B"))
+    assert "no matching resources" in await paste(release, step_a, succeeds=False)
+    await paste(release, create)
+    assert "have the label app.kubernetes.io/name: broker" in await paste(release, apply, succeeds=False)
+    assert await release.objects() == original
+    await paste(release, "sed -i 's|io/name: nats|io/name: broker|' guard-gate.yaml guard-values.yaml")
+    await paste(release, apply)
+    assert guards_drains(await release.objects_from_files())
 
 
 async def recover_from_an_error(release, own, row, settings):
@@ -220,16 +221,17 @@ async def password_change(release):
     await release.install()
     await follow(release, SIDECARS)
     await guide.install_guard(release)
-    _, _, use_it, retire = steps("Changing the password")
-    release.edit(OWN_VALUES, {"config.merge.accounts.$SYS.users": [{"user": "metawatch-2", "password": "hash"}]})
+    _, add_it, use_it, retire = steps("Changing the password")
+    release.set_as_told(add_it, settings_in(add_it.replace("`HASH`", f"`{HASH}`")))
     await release.upgrade()
     release.set_as_told(use_it, settings_in(use_it, "metawatch.env."))
     await release.upgrade()
-    assert users(await release.objects()) == ["metawatch-2", "metawatch"]
+    first, second = system_users(await release.objects())
+    assert first["permissions"] and second == first | {"user": "metawatch-2", "password": HASH}
     release.set_as_told(retire, settings_in(retire))
     await release.upgrade()
     objects = await release.objects_from_files()
-    assert users(objects) == ["metawatch-2"] and guards_drains(objects)
+    assert system_users(objects) == [second] and guards_drains(objects)
     variables = sidecar_variables(objects)
     assert variables["METAWATCH_USER"] == "metawatch-2" and variables["METAWATCH_PASSWORD"].endswith("/password-2")
 
@@ -239,8 +241,8 @@ PROCEDURES = (
     deployment,
     switch,
     switch_after_a_failed_rollout,
-    switch_to_a_stateful_set,
     guard_and_removal,
+    guard_with_a_name_override,
     operator_mode,
     tls,
     prometheus_operator,

@@ -1,26 +1,27 @@
 # Runs two watchers, one active and one standby, for NATS servers with or without the Helm chart, in this cluster or
-# outside it. Choose it instead of the sidecars in nats-values.yaml if you want to be paged for lost streams. The
-# manual's Kubernetes guide compares the two layouts, and has the steps for switching from sidecars.
-#
-# The state is in an emptyDir, so these watchers also miss lost streams if both are replaced together with the servers.
+# outside it. The manual's Kubernetes guide compares this layout with the sidecars in nats-values.yaml, and has the steps
+# for switching from those, or from a Deployment of watchers.
 #
 # Add the user `metawatch` to the servers, set METAWATCH_SYSTEM below, and then run:
 #   kubectl create secret generic metawatch --from-file=password &&
 #   kubectl apply --filename deployment.yaml
 apiVersion: apps/v1
-kind: Deployment
+kind: StatefulSet
 metadata:
   name: metawatch
   labels: { app.kubernetes.io/name: metawatch }
 spec:
   replicas: 2
+  serviceName: metawatch
+  # No watcher is ready during an outage, and the second must not wait for the first.
+  podManagementPolicy: Parallel
+  # Gives a restarted watcher time to rejoin before a rollout stops the other.
+  minReadySeconds: 10
   selector:
     matchLabels: { app.kubernetes.io/name: metawatch }
   template:
     metadata:
       labels: { app.kubernetes.io/name: metawatch }
-      # Without this, the emptyDir would prevent cluster-autoscaler from removing the node.
-      annotations: { cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: state }
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -34,6 +35,11 @@ spec:
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: metawatch }
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: { app.kubernetes.io/name: metawatch }
@@ -55,11 +61,10 @@ spec:
             # To use a credentials file or an NKey from the Secret, replace these two with METAWATCH_CREDS or METAWATCH_NKEY.
             - { name: METAWATCH_USER, value: metawatch }
             - { name: METAWATCH_PASSWORD, value: "file:///etc/metawatch/password" }
-            # Keeps open incidents when the container restarts. A new pod gets them from the other watcher.
             - { name: METAWATCH_STATE, value: /state/metawatch.json }
             # After a server announces its shutdown, its alert remains a warning for this long.
             - { name: METAWATCH_PLANNED_GRACE, value: 5m }
-            # The status page and metrics have no authentication, so other pods can read them.
+            # Serves metrics and probes to other pods, but the status page only to `kubectl port-forward`.
             - { name: METAWATCH_LISTEN, value: "0.0.0.0:7778" }
           ports:
             - { name: metawatch, containerPort: 7778 }
@@ -87,8 +92,14 @@ spec:
       volumes:
         - name: login
           secret: { secretName: metawatch, defaultMode: 0440 }
-        - name: state
-          emptyDir: { sizeLimit: 64Mi }
+  # Keeps the open incidents and the list of streams, so that you are paged if the streams are lost while both watchers
+  # are down. Add a storageClassName if your cluster has no default class.
+  volumeClaimTemplates:
+    - metadata: { name: state }
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 1Gi }
 ---
 # Includes unready pods, because a watcher's metrics matter most when it can't see the servers.
 apiVersion: v1

@@ -1,9 +1,8 @@
-# Values for the official NATS chart (nats/nats) that add a watcher sidecar to each pod and a user to the system
-# account. Tested with chart version 2.14.2.
+# Values for the official NATS chart (nats/nats) that add a user to the system account, a watcher sidecar to each pod,
+# and one more watcher with a persistent volume. Tested with chart version 2.14.2.
 #
-# Sidecars miss lost streams if all NATS pods are replaced at once. To be paged for those, run deployment.yaml instead,
-# and delete `podTemplate` and everything below it from this file, which then adds only the user. The manual's
-# Kubernetes guide compares the two layouts, and has the steps for removing sidecars that are already running.
+# To run deployment.yaml instead, delete `podTemplate` and everything below it from this file, which then adds only the
+# user. The manual's Kubernetes guide compares the two layouts, and has the steps for removing running sidecars.
 #
 # Keep this file, and make your changes here instead of with --set. An upgrade without --reuse-values needs your own
 # values, this file and, if you use it, guard-values.yaml, because Helm drops the values that you don't pass.
@@ -11,12 +10,15 @@
 # Set METAWATCH_SYSTEM below, and create the Secret `metawatch` with a `password` that begins with a letter.
 #
 # A sidecar that cannot start makes its pod unready, which takes the server out of the Service. On a running release,
-# first upgrade with --set metawatch.addUser=false, and then without that flag once all pods are ready.
+# first upgrade with --set metawatch.addUser=false, and then without that flag once all NATS pods are ready. Don't
+# pass --wait the first time, because the watcher with the volume isn't ready until its user exists.
 metawatch:
   image: metawatch:1.1.3
-  # Set to false to leave the server configuration unchanged.
+  # Adds the user `metawatch`. Set to false to leave the server configuration unchanged.
   addUser: true
-  # Environment variables for the sidecar. The Secret is mounted at /etc/metawatch.
+  # More users with the permissions below, for changing the password. Maps each name to a bcrypt hash.
+  extraUsers: {}
+  # Environment variables for the watchers. The Secret is mounted at /etc/metawatch.
   env:
     # Required: the name of this NATS system in notifications, such as prod-east. It must be unique among your systems.
     METAWATCH_SYSTEM: ""
@@ -24,7 +26,7 @@ metawatch:
     METAWATCH_STATE: /state/metawatch.json
     # After a server announces its shutdown, its alert remains a warning for this long.
     METAWATCH_PLANNED_GRACE: 5m
-    # The status page and metrics have no authentication, so other pods can read them.
+    # Serves metrics and probes to other pods, but the status page only to `kubectl port-forward`.
     METAWATCH_LISTEN: 0.0.0.0:7778
   permissions:
     publish:
@@ -80,6 +82,25 @@ metawatch:
   volumes:
     - { name: metawatch-login, secret: { secretName: metawatch, defaultMode: 0444 } }
     - { name: metawatch-state, emptyDir: { sizeLimit: 64Mi } }
+  # The sidecars lose their state with their pods. This watcher keeps the open incidents and the list of streams, so that
+  # you are paged if the streams are lost while all pods are replaced.
+  statefulSet:
+    # Add a storageClassName if your cluster has no default class. Kubernetes doesn't allow changing this later.
+    volumeClaim:
+      accessModes: [ReadWriteOnce]
+      resources:
+        requests: { storage: 1Gi }
+    # Succeeds while the watcher can see the servers.
+    readinessProbe:
+      httpGet: { path: /readyz, port: metawatch }
+      periodSeconds: 5
+      timeoutSeconds: 3
+    # Add any nodeSelector or tolerations here.
+    podSpec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 10
+      securityContext: { fsGroup: 65532 }
   # Labels for the PodMonitor, which is created if the Prometheus Operator is installed.
   monitorLabels: {}
 
@@ -110,7 +131,17 @@ config:
           {{- fail "metawatch: the servers parse the secret's password: it must be a letter, then letters, digits, _ or -" }}
         {{- end }}
       {{- end }}
+      {{- $passwords := dict }}
+      {{- range $name, $hash := $own.extraUsers }}
+        {{- if not (regexMatch `^\$2[abxy]\$\d\d\$[./A-Za-z0-9]{53}$` (toString $hash)) }}
+          {{- fail (printf "metawatch: metawatch.extraUsers.%s must be a bcrypt hash, as from `nats server passwd --cost 4`" $name) }}
+        {{- end }}
+        {{- $_ := set $passwords $name $hash }}
+      {{- end }}
       {{- if $own.addUser }}
+        {{- $_ := set $passwords "metawatch" "<< $METAWATCH_PASSWORD >>" }}
+      {{- end }}
+      {{- if $passwords }}
         {{- $auth := $config.authorization | default dict }}
         {{- $accounts := $config.accounts | default dict }}
         {{- $shape := toJson (list (keys $config) $auth $accounts $config.tls) }}
@@ -132,18 +163,20 @@ config:
         {{- if regexMatch `[" ]--?(auth|user|pass)[" =]` (toJson (list .Values.container.merge .Values.container.patch)) }}
           {{- fail "metawatch: with credentials in the server's flags, adding a user turns authentication off. Move those credentials into config.merge.authorization first" }}
         {{- end }}
-        {{- $user := dict "user" "metawatch" "password" "<< $METAWATCH_PASSWORD >>" }}
         {{- $name := $config.system_account | default $config.system | default "$SYS" }}
         {{- $system := get $accounts $name | default dict }}
         {{- $users := list }}
         {{- range $system.users }}
-          {{- if ne (toString .user) "metawatch" }}{{ $users = append $users . }}{{ end }}
+          {{- if not (hasKey $passwords (toString .user)) }}{{ $users = append $users . }}{{ end }}
         {{- end }}
-        {{- $_ := set $accounts $name (set $system "users" (append $users (set $user "permissions" $own.permissions))) }}
+        {{- range $user, $password := $passwords }}
+          {{- $users = append $users (dict "user" $user "password" $password "permissions" $own.permissions) }}
+        {{- end }}
+        {{- $_ := set $accounts $name (set $system "users" $users) }}
       patch: {{ append (.Values.config.patch | default list) (dict "op" "add" "path" "/accounts" "value" $accounts) | toJson }}
       {{- end }}
 
-# The rest of this file adds the sidecars and their PodMonitor. Delete it if you use deployment.yaml.
+# The rest of this file adds the watchers and their PodMonitor. Delete it if you use deployment.yaml.
 podTemplate:
   addMetawatch:
     $tplYamlSpread: |
@@ -156,50 +189,97 @@ podTemplate:
       {{- if not (regexMatch "^[A-Za-z0-9._-]{1,64}$" ($own.env.METAWATCH_SYSTEM | default "" | toString)) }}
         {{- fail "metawatch: in the values file, set metawatch.env.METAWATCH_SYSTEM to a name that no other system of yours has, such as prod-east: 1 to 64 letters, digits, dots, hyphens and underscores" }}
       {{- end }}
-      {{- /* The chart's servers don't advertise each other, and a certificate usually covers only the Service name. */}}
-      {{- $port := int .Values.config.nats.port }}
-      {{- $env := dict "METAWATCH_SERVER" (printf "nats://127.0.0.1:%d,nats://%s:%d" $port .Values.headlessService.name $port) }}
       {{- if .Values.config.nats.tls.enabled }}
-        {{- $env = dict "METAWATCH_SERVER" (printf "tls://%s:%d" .Values.service.name $port) }}
         {{- if not (or $own.env.METAWATCH_TLSCA $own.env.METAWATCH_SERVER) }}
           {{- fail "metawatch: put the servers' CA into the secret, and set metawatch.env.METAWATCH_TLSCA to /etc/metawatch/ca.crt in the values file. With a public CA, set metawatch.env.METAWATCH_SERVER to tls://NAME:4222 instead" }}
         {{- else if not (or $own.env.METAWATCH_TLSCA (regexMatch "(?i)(tls|wss)://" (toString $own.env.METAWATCH_SERVER))) }}
           {{- fail "metawatch: without METAWATCH_TLSCA, the addresses in metawatch.env.METAWATCH_SERVER must begin with tls://, or the password is not protected" }}
         {{- end }}
       {{- end }}
-      {{- $servers := toString $own.env.METAWATCH_SERVER }}
-      {{- if and (not $own.env.METAWATCH_TLSCA) (regexMatch "(?i)(tls|wss)://" $servers) (regexMatch "(?i)(nats|ws)://" $servers) }}
-        {{- fail "metawatch: without METAWATCH_TLSCA, metawatch.env.METAWATCH_SERVER must not have a nats:// or ws:// address beside those with TLS, or the password is not protected at any server" }}
-      {{- end }}
-      {{- if not (or $own.env.METAWATCH_CREDS $own.env.METAWATCH_NKEY) }}
-        {{- $_ := merge $env (dict "METAWATCH_USER" "metawatch" "METAWATCH_PASSWORD" "file:///etc/metawatch/password") }}
-      {{- end }}
-      {{- $variables := list (dict "name" "METAWATCH_CONNECTION_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) }}
-      {{- range $name, $value := mergeOverwrite $env $own.env }}
-        {{- $variables = append $variables (dict "name" $name "value" (toString $value)) }}
+      {{- if regexMatch `^((\w+://)?(localhost|127\.0\.0\.1|\[::1\])(:\d+)?,?)+$` (toString $own.env.METAWATCH_SERVER) }}
+        {{- fail "metawatch: add the name of a Service to metawatch.env.METAWATCH_SERVER, because the watcher with the volume has no server in its pod" }}
       {{- end }}
       {{- range $own.volumes }}
         {{- $patch = append $patch (dict "op" "add" "path" "/spec/volumes/-" "value" .) }}
       {{- end }}
-      {{- $container := merge (dict "image" $own.image "env" $variables) $own.container }}
+      {{- $container := tpl .Values.metawatchContainer (merge (dict "isSidecar" true) $) | fromJson }}
       patch: {{ append $patch (dict "op" "add" "path" "/spec/containers/-" "value" $container) | toJson }}
+
+metawatchContainer: |
+  {{- $own := .Values.metawatch }}
+  {{- /* The chart's servers don't advertise each other, and a certificate usually covers only the Service name. */}}
+  {{- $port := int .Values.config.nats.port }}
+  {{- $servers := printf "nats://%s:%d" .Values.headlessService.name $port }}
+  {{- if .Values.config.nats.tls.enabled }}
+    {{- $servers = printf "tls://%s:%d" .Values.service.name $port }}
+  {{- else if .isSidecar }}
+    {{- $servers = printf "nats://127.0.0.1:%d,%s" $port $servers }}
+  {{- end }}
+  {{- $env := dict "METAWATCH_SERVER" $servers }}
+  {{- if not (or $own.env.METAWATCH_CREDS $own.env.METAWATCH_NKEY) }}
+    {{- $_ := merge $env (dict "METAWATCH_USER" "metawatch" "METAWATCH_PASSWORD" "file:///etc/metawatch/password") }}
+  {{- end }}
+  {{- $variables := list (dict "name" "METAWATCH_CONNECTION_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) }}
+  {{- range $name, $value := mergeOverwrite $env $own.env }}
+    {{- $variables = append $variables (dict "name" $name "value" (toString $value)) }}
+  {{- end }}
+  {{- merge (dict "image" $own.image "env" $variables) $own.container | toJson }}
 
 addMetawatch:
   $tplYamlSpread: |
-    {{- if .Capabilities.APIVersions.Has "monitoring.coreos.com/v1" }}
+    {{- $own := .Values.metawatch }}
+    {{- /* The controller appends 11 characters to this name for a label, which can have 63. */}}
+    {{- $name := printf "%s-metawatch" (.Values.statefulSet.name | trunc 42 | trimSuffix "-") }}
+    {{- $container := tpl .Values.metawatchContainer (merge (dict "isSidecar" false) $) | fromJson }}
+    {{- $pod := dict "containers" (list (set $container "readinessProbe" $own.statefulSet.readinessProbe)) "volumes" list }}
+    {{- range $own.volumes }}
+      {{- if ne .name "metawatch-state" }}{{ $_ := set $pod "volumes" (append $pod.volumes .) }}{{ end }}
+    {{- end }}
+    {{- range .Values.global.image.pullSecretNames }}
+      {{- $_ := set $pod "imagePullSecrets" (append ($pod.imagePullSecrets | default list) (dict "name" .)) }}
+    {{- end }}
+    {{- /* A volume on a server's node could be lost together with that server's store. */}}
+    {{- $nats := dict "matchLabels" (include "nats.selectorLabels" $ | fromYaml) }}
+    {{- $apart := dict "weight" 100 "podAffinityTerm" (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $nats) }}
+    {{- $_ := set $pod "affinity" (dict "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $apart))) }}
+    {{- $labels := dict "app.kubernetes.io/name" $name "app.kubernetes.io/instance" .Release.Name "app.kubernetes.io/component" "metawatch" }}
     extraResources:
       {{- range .Values.extraResources }}
       - {{ toJson . }}
       {{- end }}
+      - apiVersion: apps/v1
+        kind: StatefulSet
+        metadata:
+          name: {{ $name }}
+          namespace: {{ include "nats.namespace" $ }}
+          labels: {{ merge dict $labels .Values.global.labels | toJson }}
+        spec:
+          serviceName: {{ $name }}
+          {{- /* Otherwise an upgrade couldn't replace a pod that isn't ready. */}}
+          podManagementPolicy: Parallel
+          {{- /* The claim gets only this label, so it survives deleting the servers' claims by the release's labels. */}}
+          selector:
+            matchLabels: { app.kubernetes.io/name: {{ $name }} }
+          template:
+            metadata:
+              labels: {{ merge dict $labels .Values.global.labels | toJson }}
+            spec: {{ mergeOverwrite $pod $own.statefulSet.podSpec | toJson }}
+          volumeClaimTemplates:
+            - metadata: { name: metawatch-state }
+              spec: {{ toJson $own.statefulSet.volumeClaim }}
+      {{- if .Capabilities.APIVersions.Has "monitoring.coreos.com/v1" }}
       - apiVersion: monitoring.coreos.com/v1
         kind: PodMonitor
         metadata:
           name: {{ .Values.statefulSet.name }}-metawatch
           namespace: {{ include "nats.namespace" $ }}
-          labels: {{ toJson .Values.metawatch.monitorLabels }}
+          labels: {{ toJson $own.monitorLabels }}
         spec:
           selector:
-            matchLabels: {{ include "nats.selectorLabels" $ | fromYaml | toJson }}
+            matchLabels: { app.kubernetes.io/instance: {{ quote .Release.Name }} }
+            matchExpressions:
+              - { key: app.kubernetes.io/name, operator: In, values: {{ list (include "nats.name" $) $name | toJson }} }
+              - { key: app.kubernetes.io/component, operator: In, values: [nats, metawatch] }
           podMetricsEndpoints:
             - { port: metawatch, path: /metrics, interval: 15s }
-    {{- end }}
+      {{- end }}

@@ -15,6 +15,7 @@ import tempfile
 import yaml
 
 CHART, VALUES, SERVER = sys.argv[1:]
+GUARD = pathlib.Path(VALUES).with_name("guard-values.yaml")
 APP = {"user": "app", "password": "secret"}
 TEMPLATE = {"$tplYaml": "{{ .Release.Name }}-own"}
 
@@ -33,12 +34,17 @@ def with_tls(**variables):
     return {"config": config, "metawatch": {"env": variables}}
 
 
+def budget(**limit):
+    return release(podDisruptionBudget={"merge": {"spec": {"maxUnavailable": None, **limit}}})
+
+
 ACCEPTED = {
     "a single server": {"config": {"jetstream": {"enabled": True}}},
     "lists of its own": release(
         podTemplate={"patch": [{"op": "add", "path": "/spec/priorityClassName", "value": TEMPLATE}]},
         extraResources=[{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": TEMPLATE}}],
     ),
+    "a private registry": release(**{"global": {"image": {"pullSecretNames": ["registry"]}}}),
     "a list of users": release({"authorization": {"users": [APP]}}),
     "a user in $SYS": release({"accounts": {"$SYS": {"users": [APP]}}}),
     "a system account": release({"accounts": {"A": {"users": [APP]}, "S": {}}, "system_account": "S"}),
@@ -56,13 +62,20 @@ REFUSED = {
     "your own values": {},
     "the servers' CA": with_tls(),
     "must begin with tls://": with_tls(METAWATCH_SERVER="nats.example:4222"),
-    "must not have a nats://": with_tls(METAWATCH_SERVER="NATS://a.example:4222,tls://b.example:4222"),
-    "or ws:// address": with_tls(METAWATCH_SERVER="wss://a.example,ws://b.example"),
+    "has no server in its pod": with_tls(METAWATCH_SERVER="tls://localhost:4222"),
+    "must be a bcrypt hash": release(metawatch={"extraUsers": {"metawatch-2": "HASH"}}),
 }
+UNGUARDED = (
+    ("name: broker", release(nameOverride="broker")),
+    ("podDisruptionBudget.enabled", release(podDisruptionBudget={"enabled": False})),
+    ("allows no eviction", budget(maxUnavailable=0)),
+    ("allows no eviction", budget(minAvailable=5)),
+    ("allows no eviction", budget(minAvailable="81%")),
+)
 
 
-def helm(own, *files, system="prod-east", flags=()):
-    command = ["helm", "template", "nats", CHART, "--is-upgrade", "--api-versions", "monitoring.coreos.com/v1"]
+def helm(own, *files, system="prod-east", flags=(), name="nats"):
+    command = ["helm", "template", name, CHART, "--is-upgrade", "--api-versions", "monitoring.coreos.com/v1"]
     command += [*(f"--values={file}" for file in files), *flags]
     command += [f"--set=metawatch.env.METAWATCH_SYSTEM={system}"] if system else []
     return subprocess.run(command, input=json.dumps(own), capture_output=True, text=True, check=False)
@@ -84,6 +97,26 @@ def take_config(found):
     return yaml.safe_load(re.sub(r": (\$\w+)", r': "\1"', text))
 
 
+def selects(selector, labels):
+    expressions = selector.get("matchExpressions", [])
+    has_labels = selector.get("matchLabels", {}).items() <= labels.items()
+    return has_labels and all(labels.get(it["key"]) in it["values"] for it in expressions)
+
+
+def check_watcher_with_volume(spec, sidecar, nats_pod, others):
+    """It is a sidecar with a claim and a readiness probe. Prometheus scrapes it, but nothing takes it for a server."""
+    pod, labels = spec["template"]["spec"], spec["template"]["metadata"]["labels"]
+    (watcher,), (claim,) = pod["containers"], spec["volumeClaimTemplates"]
+    assert {"name": claim["metadata"]["name"], "mountPath": "/state"} in watcher["volumeMounts"]
+    assert [it["name"] for it in pod["volumes"]] == ["metawatch-login"] and "readinessProbe" not in sidecar
+    assert watcher.pop("readinessProbe") and pod["securityContext"]["fsGroup"] == watcher["securityContext"]["runAsGroup"]
+    assert json.dumps(watcher) == json.dumps(sidecar).replace("nats://127.0.0.1:4222,", "") != json.dumps(sidecar)
+    assert pod.get("imagePullSecrets") == nats_pod.get("imagePullSecrets")
+    monitor, servers = others["PodMonitor", "nats-metawatch"]["spec"], others["StatefulSet", "nats"]["spec"]
+    assert selects(monitor["selector"], labels) and selects(monitor["selector"], servers["template"]["metadata"]["labels"])
+    assert not selects(servers["selector"], labels)
+
+
 for number, (name, own) in enumerate(ACCEPTED.items()):
     before, after = objects(helm(own, "-")), objects(helm(own, VALUES, "-"))
     assert number > 1 or objects(helm(own, "-", VALUES)) == after, f"{name}: the order of the files matters"
@@ -97,6 +130,7 @@ for number, (name, own) in enumerate(ACCEPTED.items()):
     assert sidecar["name"] == "metawatch", name
     assert {"name": "METAWATCH_SYSTEM", "value": "prod-east"} in sidecar["env"], name
     assert pod["containers"][0]["env"].pop()["name"] == "METAWATCH_PASSWORD", name
+    check_watcher_with_volume(after.pop(("StatefulSet", "nats-metawatch"))["spec"], sidecar, pod, after)
     del pod["volumes"][-2:], after["PodMonitor", "nats-metawatch"]
     assert after == before, name
 
@@ -117,12 +151,28 @@ assert server["env"].pop()["name"] == "METAWATCH_PASSWORD"
 del before["ConfigMap", "nats-config"]
 assert after == before
 
-for variables in ({"METAWATCH_SERVER": "tls://nats.example:4222"}, {"METAWATCH_TLSCA": "/etc/metawatch/ca.crt"}):
-    pod = objects(helm(with_tls(**variables), VALUES, "-"))["StatefulSet", "nats"]["spec"]["template"]["spec"]
-    found = {it["name"]: it["value"] for it in pod["containers"][-1]["env"] if re.search("SERVER|TLS", it["name"])}
-    assert found == {"METAWATCH_SERVER": "tls://nats:4222", **variables}, found
+for variables in (
+    {"METAWATCH_SERVER": "tls://nats.example:4222"},
+    {"METAWATCH_SERVER": "nats://localhost:4222,tls://nats.example:4222"},
+    {"METAWATCH_TLSCA": "/etc/metawatch/ca.crt"},
+):
+    rendered = objects(helm(with_tls(**variables), VALUES, "-"))
+    for name in ("nats", "nats-metawatch"):
+        watcher = rendered["StatefulSet", name]["spec"]["template"]["spec"]["containers"][-1]
+        found = {it["name"]: it["value"] for it in watcher["env"] if re.search("SERVER|TLS", it["name"])}
+        assert found == {"METAWATCH_SERVER": "tls://nats:4222", **variables}, found
+
+# Whatever the limit of the release's five servers, the guard allows one eviction, and only while the gate pod is ready.
+gate = yaml.safe_load(GUARD.with_name("guard-gate.yaml").read_text())["spec"]["template"]["metadata"]["labels"]
+for own in (release(), budget(maxUnavailable=2), budget(minAvailable=4), budget(minAvailable="80%")):
+    rendered = objects(helm(own, "-", GUARD))
+    spec, servers = rendered["PodDisruptionBudget", "nats"]["spec"], rendered["StatefulSet", "nats"]["spec"]
+    assert spec["maxUnavailable"] == 1 and "minAvailable" not in spec, spec
+    assert selects(spec["selector"], gate) and selects(spec["selector"], servers["template"]["metadata"]["labels"])
 
 refusals = [(words, helm(own, VALUES, "-")) for words, own in REFUSED.items()]
+refusals += [(words, helm(own, "-", GUARD)) for words, own in UNGUARDED]
+refusals.append(("instance: other", helm(release(), "-", GUARD, name="other")))
 for unfit in (None, "null", "prod east", "x" * 65):
     refusals.append(("METAWATCH_SYSTEM", helm(release(), VALUES, "-", system=unfit)))
 for words, rendered in refusals:
