@@ -68,6 +68,10 @@ pub struct ReplicatedState {
     /// The version of the state; absent in files from releases that had no versioning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<StateVersion>,
+    /// When a watcher without any state began this one, in nanoseconds since 1970. It is absent, and so sorts
+    /// first, if that was a release before 2.0.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin_ns: Option<i64>,
     /// For each earlier active watcher, the latest version that has been merged into this state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub merged_versions: Vec<StateVersion>,

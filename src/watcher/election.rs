@@ -37,7 +37,8 @@
 //! the higher term stays active, as in Raft, and merges what the other announced. There is no vote: it would
 //! need a majority, and the few watchers on the small side of a partition would be silent. Here, duplicate
 //! alerts are better than none. JetStream is not used. `election::competing` covers watchers that can reach
-//! only some of the others.
+//! only some of the others. Watchers that began without state yield to one that already had it, whatever their
+//! term, because only that watcher can notice that the servers have lost their streams.
 //!
 //! The membership protocol SWIM was considered. It finds the members at a constant cost per member, but not
 //! the leader. So terms, leases and states would still be needed, and every member would have to send, while

@@ -50,6 +50,12 @@ pub(super) struct Offers {
     aux_states: BTreeMap<String, Offer>,
 }
 
+impl Offers {
+    pub(super) fn retain_only(&mut self, aux_state: AuxState) {
+        self.aux_states.retain(|name, _| name == aux_state.name());
+    }
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Offer {
     digest: String,
@@ -114,8 +120,7 @@ impl AuxStates {
         self.held.get(&aux_state).map(|(_, content)| &**content)
     }
 
-    /// Queues new content for `aux_state` to be written to disk. It isn't sent to the other watchers, because
-    /// only its timestamps have changed.
+    /// Queues new content for `aux_state` to be written to disk, without sending it to the other watchers.
     pub(crate) fn refresh(&mut self, aux_state: AuxState, content: Arc<RawValue>) {
         self.unread.entry(aux_state).and_modify(|unread| *unread = content.clone());
         self.unsaved.insert(aux_state, content);

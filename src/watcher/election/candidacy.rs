@@ -91,7 +91,7 @@ impl Election {
         self.role = Role::Active;
         self.resigned = false;
         self.term = self.term.saturating_add(1).min(COUNT_MAX - 1);
-        self.to_merge = self.replication.become_active(self.term, &self.me.instance);
+        self.to_merge.extend(self.replication.become_active(self.term, &self.me.instance, now));
         (self.candidate_since, self.leaderless_since, self.followed) = (None, None, None);
         self.candidates.clear();
         self.takeover_due = None;

@@ -60,6 +60,9 @@ pub struct PeerMessage {
     /// The version of the sender's replicated state; absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<StateVersion>,
+    /// When a watcher without any state began the sender's replicated state, in nanoseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin_ns: Option<i64>,
     /// The version of a diverged replicated state that the sender also holds, for example from a partition.
     /// The active watcher should request and merge it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

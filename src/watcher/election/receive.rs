@@ -117,6 +117,14 @@ impl Election {
 
     fn receive_active(&mut self, message: &PeerMessage, now: Stamp) {
         self.candidates.remove(&message.instance);
+        if self.replication.is_of_newcomer(message.origin_ns, now) {
+            // Following this watcher would replace our record of the streams with its own, and hide their loss.
+            // It steps down once we are active in a higher term.
+            if self.role == Role::Active && message.active_rank() > (self.own_term(), self.own_rank()) {
+                self.become_active(now);
+            }
+            return;
+        }
         if !self.claims.receive(message, now) {
             self.refused += 1;
             return;

@@ -11,11 +11,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::StateUpdate;
-use super::aux_state::AuxStates;
+use super::aux_state::{AuxState, AuxStates};
 use super::chunk::{Chunk, Reassembled, Reassembly, TooLarge, split_state};
 use super::message::{PeerMessage, StateRequest};
 use super::timing::Timing;
-use crate::base::stamp::Stamp;
+use crate::base::stamp::{Stamp, between};
 use crate::observe::view::{HistoryTimes, SavedHistory};
 use crate::publish::event::Extended;
 use crate::publish::replicated_state::{COUNT_MAX, ReplicatedState, StateVersion};
@@ -26,6 +26,9 @@ const UNMERGED_MAX: usize = 4;
 const FAILED_REQUESTS_MAX: usize = 8;
 /// How long to wait before repeating a failed request for another watcher's state, in lease units.
 const FAILED_REQUEST_UNITS: u32 = 10;
+/// For this long, watchers that began without state yield to a watcher with an older state. Later, they know the
+/// system better than a watcher that has been stopped for all that time.
+const NEWCOMER_FOR: Duration = Duration::from_secs(24 * 3_600);
 
 #[derive(Clone, Debug)]
 struct PendingStateRequest {
@@ -83,6 +86,17 @@ impl Replication {
 
     pub(super) fn version(&self) -> Option<&StateVersion> {
         self.state.version.as_ref()
+    }
+
+    pub(super) fn origin_ns(&self) -> Option<i64> {
+        self.state.origin_ns
+    }
+
+    /// Whether a state with this origin was recently begun from nothing, although ours already existed. It then
+    /// knows nothing about the streams that the servers had before.
+    pub(super) fn is_of_newcomer(&self, origin_ns: Option<i64>, now: Stamp) -> bool {
+        let is_recent = origin_ns.is_some_and(|origin_ns| between(origin_ns, now.wall_ns()) < NEWCOMER_FOR);
+        self.version().is_some() && self.state.origin_ns < origin_ns && is_recent
     }
 
     pub(super) fn includes(&self, version: &StateVersion) -> bool {
@@ -179,7 +193,10 @@ impl Replication {
 
     /// Gives the state a new version, written by this watcher in `term`. Returns the diverged states that
     /// must now be merged into it.
-    pub(super) fn become_active(&mut self, term: u64, instance: &str) -> Vec<ReplicatedState> {
+    pub(super) fn become_active(&mut self, term: u64, instance: &str, now: Stamp) -> Vec<ReplicatedState> {
+        if self.state.version.is_none() {
+            self.state.origin_ns = Some(now.wall_ns());
+        }
         let own = |version: &StateVersion| version.writer == instance && version.term == term;
         if !self.state.version.as_ref().is_some_and(own) {
             let version = StateVersion { term, revision: 0, writer: instance.to_owned() };
@@ -282,7 +299,12 @@ impl Replication {
                 self.abandon_request(now);
                 (StateUpdate::Nothing, false)
             }
-            Reassembled::Complete(mut state, offers) => {
+            Reassembled::Complete(mut state, mut offers) => {
+                if self.is_of_newcomer(state.origin_ns, now) {
+                    // Only its alerts and its history add to what we know.
+                    offers.retain_only(AuxState::Incidents);
+                    state.origin_ns = self.state.origin_ns;
+                }
                 self.aux_states.inherit(offers, active);
                 self.pending_request = None;
                 state.history = None;

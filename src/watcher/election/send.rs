@@ -44,6 +44,7 @@ impl Election {
             unfit: sees_servers && !self.fit,
             term: if active { self.own_term() } else { self.term },
             version: self.replication.version().cloned(),
+            origin_ns: self.replication.origin_ns(),
             unmerged: self.replication.unmerged().cloned(),
             lacks_state: (follows && leader().is_some_and(|leader| lacks(&leader.message.version)))
                 || (self.role == Role::Candidate && self.replication.wants_aux_states()),
