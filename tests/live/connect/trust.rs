@@ -19,6 +19,7 @@ use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout};
 use crate::fixtures::BINARY;
+use crate::fixtures::commands::{connect, eventually};
 use crate::fixtures::server::{Certificates, Server, fails, works};
 
 const NO_FAILOVER: &str = "no other server to fail over to";
@@ -146,15 +147,85 @@ async fn tlsca_allows_addresses_advertised_before_tls() {
 }
 
 #[tokio::test]
-async fn tls_address_requires_tls_for_addresses_without_scheme() {
+async fn tls_address_requires_tls_for_all_addresses() {
     let plain = Server::with("trace: true").await;
-    let flags = |scheme: &str| ConnectFlags {
-        server: secret(&format!("tls://127.0.0.1:{},{scheme}127.0.0.1:{}", free_port(), plain.port)),
+    let flags = |first: &str, second: &str| ConnectFlags {
+        server: secret(&format!("{first}127.0.0.1:{},{second}127.0.0.1:{}", free_port(), plain.port)),
         ..plain.flags()
     };
-    fails("no scheme", flags(""), FailureKind::Tls, "does not offer TLS", "nats://").await;
+    for scheme in ["", "nats://"] {
+        fails(scheme, flags("tls://", scheme), FailureKind::Tls, "does not offer TLS", "every address").await;
+    }
     assert!(!plain.log().contains("CONNECT"), "{}", plain.log());
-    works("an explicit mix", &plain, flags("nats://")).await;
+    works("no tls:// address", &plain, flags("nats://", "nats://")).await;
+}
+
+#[tokio::test]
+async fn no_command_sends_password_to_plain_server_in_mixed_list() {
+    let port = free_port();
+    let websocket = format!("websocket {{ listen: \"127.0.0.1:{port}\", no_tls: true }}");
+    let (plain, closed) = (Server::with(&format!("trace: true\n{websocket}")).await, free_port());
+    let forward = format!("forward --state none --webhook http://127.0.0.1:{closed}/");
+    let commands = ["check", "view", "impact", "history", "ok-to-stop s1", "listen", "doctor --state none"];
+    for servers in [
+        format!("{},tls://127.0.0.1:{closed}", plain.url()),
+        format!("ws://127.0.0.1:{port},wss://127.0.0.1:{closed}"),
+    ] {
+        for words in commands.into_iter().chain(["run --state none", &forward]) {
+            let log = plain.home.path().join("command.log");
+            let file = std::fs::File::create(&log).unwrap();
+            let mut command = Command::new(BINARY);
+            command.args(words.split(' ')).args(["--no-context", "--user", "u", "--password", "hunter2"]);
+            command.args(["--server", &servers]).env_clear().stdout(file.try_clone().unwrap()).stderr(file);
+            let _running = command.kill_on_drop(true).spawn().unwrap();
+            eventually(async || {
+                assert!(!plain.log().contains("CONNECT"), "{words} with {servers}: {}", plain.log());
+                let printed = std::fs::read_to_string(&log).unwrap();
+                (printed.contains("TLS"), json!([words, servers, printed]))
+            })
+            .await;
+        }
+    }
+}
+
+/// The servers allow plain connections, so they use TLS only if the client asks for it.
+#[tokio::test]
+async fn mixed_list_encrypts_discovered_and_remembered_servers() {
+    let mut site = Site::start("2.12.8").await;
+    let plain = site.cluster.url("s1").replace("127.0.0.1", "localhost");
+    let servers = format!("{plain},tls://localhost:{}", free_port());
+    let mut watcher = site.watcher(&servers, &["--alert-user", "app", "--alert-password", "app"]);
+    let expect_encrypted = async |cluster: &Cluster, candidates: &[&str], previous: &[Value]| {
+        let admin = connect(&cluster.url("s2"), "admin").await;
+        let found = eventually(async || {
+            let mut own = Vec::new();
+            for name in candidates {
+                let request = json!({"server_name": name}).to_string();
+                let Ok(reply) = admin.request("$SYS.REQ.SERVER.PING.CONNZ", request.into()).await else {
+                    continue;
+                };
+                let reply: Value = serde_json::from_slice(&reply.payload).unwrap();
+                for connection in reply["data"]["connections"].as_array().unwrap() {
+                    let is_own = connection["name"].as_str().is_some_and(|it| it.starts_with("watcher"));
+                    assert!(!is_own || connection["tls_version"].is_string(), "{connection:#}");
+                    own.extend(is_own.then(|| json!([connection["name"], name, connection["cid"]])));
+                }
+            }
+            own.retain(|it| !previous.contains(it));
+            let roles = ["watcher", "watcher-alerts", "watcher-discovery"];
+            (roles.iter().all(|role| own.iter().any(|it| it[0] == *role)), own.into())
+        });
+        found.await.as_array().unwrap().clone()
+    };
+    expect_encrypted(&site.cluster, &["s1"], &[]).await;
+    for file in ["watcher.state.servers", "watcher.state.alert-servers"] {
+        let saved = || std::fs::read_to_string(site.cluster.dir().join(file)).unwrap_or_default();
+        wait_for_text(saved, &site.cluster.url("s2")).await;
+    }
+    site.cluster.kill("s1").unwrap();
+    let discovered = expect_encrypted(&site.cluster, &["s2", "s3"], &[]).await;
+    watcher.restart().unwrap();
+    expect_encrypted(&site.cluster, &["s2", "s3"], &discovered).await;
 }
 
 #[tokio::test]
@@ -201,8 +272,7 @@ async fn doctor_reports_tls_that_ends_at_a_proxy() {
         }
     });
     let ca = server.write("cert.pem", &signed.cert.pem());
-    let mixed = format!("{},tls://127.0.0.1:{}", server.url(), free_port());
-    for (url, expected) in [(proxy, "with TLS"), (mixed, "no TLS")] {
+    for (url, expected) in [(proxy, "with TLS"), (server.url(), "no TLS")] {
         let printed = doctor(&url, &ca).await;
         assert!(printed.contains(expected), "{printed}");
     }

@@ -37,7 +37,7 @@ impl ConnectConfig {
     pub fn login(&self) -> String {
         let servers: Vec<&str> = self.servers.iter().map(ServerAddr::as_url_str).collect();
         let servers = servers.join(",");
-        // An address without a scheme is stored with `nats://`, which would allow plain text if written out.
+        // The list may have been narrowed to a `nats://` address, which on its own would allow plain text.
         let servers = if self.list_requires_tls { servers.replace("nats://", "tls://") } else { servers };
         let mut flags = Vec::new();
         match &self.cli_context {

@@ -18,8 +18,8 @@ const HEADING: &str = "Connection";
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(feature = "cli", derive(clap::Args))]
 pub struct ConnectFlags {
-    /// Server URLs, separated by commas; they can include credentials [default: nats://127.0.0.1:4222]
-    /// [env: METAWATCH_SERVER, NATS_URL]
+    /// Server URLs, separated by commas; they can include credentials. One tls:// URL requires TLS for all
+    /// [default: nats://127.0.0.1:4222] [env: METAWATCH_SERVER, NATS_URL]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, short, alias = "servers", value_name = "URLS"))]
     #[cfg_attr(feature = "cli", arg(value_parser = parse_server_flag))]
     pub server: Option<Secret>,

@@ -68,8 +68,9 @@ pub struct ConnectConfig {
     pub(crate) alternative_auth: Vec<AlternativeAuth>,
     /// The TLS settings.
     pub tls: Tls,
-    /// Whether the way `servers` was written requires TLS for all of them. Their schemes aren't rewritten,
-    /// because the default state file is named after them.
+    /// Whether the configured list has a `tls://` or `wss://` address, which requires TLS for all servers.
+    /// This stays set when `servers` is narrowed to one address. `nats://` isn't rewritten to `tls://`,
+    /// because the default state file is named after the addresses.
     pub(crate) list_requires_tls: bool,
     /// The prefix of the reply subjects.
     pub inbox_prefix: String,
@@ -167,7 +168,7 @@ impl ConnectConfig {
 
     /// Whether the user has requested TLS for this address. The server can also require it.
     pub(crate) fn requires_tls(&self, server: &ServerAddr) -> bool {
-        self.requires_tls_everywhere() || matches!(server.scheme(), "tls" | "wss")
+        self.requires_tls_everywhere() || server::has_tls_scheme(server)
     }
 
     /// Whether the user has requested TLS for every address, whatever its scheme.
@@ -195,13 +196,14 @@ impl ConnectConfig {
         // Any error is reported below, where the context's settings are read too.
         let own_tls = layers.tls().unwrap_or_default();
         layers.layers.extend(context::load(&choice, env, role.without_context())?);
-        let (ServerList { addresses: servers, requires_tls, .. }, credentials) = layers.servers()?;
+        let (ServerList { addresses: servers, .. }, credentials) = layers.servers()?;
+        let list_requires_tls = servers.iter().any(server::has_tls_scheme);
         let (auth, token) = layers.auth(&credentials)?;
         let tls = layers.tls()?;
         Ok(Self {
             cli_context: layers.cli_context(&choice, &credentials, own_tls),
             secret_in_shell: cli_flags::secret_in_shell(&auth, env),
-            servers: if tls.required() {
+            servers: if tls.required() || list_requires_tls {
                 servers.into_iter().map(server::encrypted).collect()
             } else {
                 servers
@@ -213,7 +215,7 @@ impl ConnectConfig {
             auth,
             token,
             tls,
-            list_requires_tls: requires_tls,
+            list_requires_tls,
             inbox_prefix: layers.inbox_prefix()?,
             needs_shipped_inbox: layers.text(Setting::InboxPrefix).is_none().then(Arc::default),
             name: layers.text(Setting::ConnectionName).unwrap_or_else(|| env!("CARGO_PKG_NAME").to_owned()),

@@ -17,15 +17,11 @@ pub(super) struct UrlCredentials {
 pub(super) struct ServerList {
     pub(super) addresses: Vec<ServerAddr>,
     pub(super) credentials: Option<UrlCredentials>,
-    /// Whether the list has a `tls://` address and no explicit `nats://` one. As in the `nats` CLI, addresses
-    /// without a scheme then require TLS too.
-    pub(super) requires_tls: bool,
 }
 
 /// Parses a comma-separated list. `name` identifies the list in errors.
 pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
-    let mut servers = ServerList { addresses: Vec::new(), credentials: None, requires_tls: false };
-    let mut allows_plain = false;
+    let mut servers = ServerList { addresses: Vec::new(), credentials: None };
     let texts: Vec<&str> = list.split(',').map(str::trim).filter(|text| !text.is_empty()).collect();
     for (index, text) in texts.iter().enumerate() {
         // An unescaped comma in a password splits one URL into two entries, as in `nats://user:pa,ss@host`.
@@ -60,7 +56,6 @@ pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
             (None, credentials) => servers.credentials = credentials,
             (Some(_), _) => {}
         }
-        allows_plain |= text.contains("://") && !address.tls_required();
         if !servers.addresses.contains(&address) {
             servers.addresses.push(address);
         }
@@ -75,8 +70,11 @@ pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
             "use ws:// or wss:// for all, or for none",
         ));
     }
-    servers.requires_tls = !allows_plain && servers.addresses.iter().any(ServerAddr::tls_required);
     Ok(servers)
+}
+
+pub(super) fn has_tls_scheme(address: &ServerAddr) -> bool {
+    matches!(address.scheme(), "tls" | "wss")
 }
 
 /// Turns `ws://` into `wss://`. The client decides on TLS for WebSockets by the scheme alone.

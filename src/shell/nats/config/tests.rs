@@ -590,15 +590,17 @@ fn alert_tls_flag_encrypts_inherited_websocket_address() {
 }
 
 #[test]
-fn tls_address_covers_addresses_without_scheme() {
+fn one_tls_address_requires_tls_for_all() {
     for (list, second, requires_tls) in [
         ("tls://a,b", "nats://b:4222", true),
         ("a, b, TLS://c", "nats://b:4222", true),
-        ("tls://a,nats://b", "nats://b:4222", false),
-        ("tls://a,b,NATS://c", "nats://b:4222", false),
+        ("tls://a,nats://b", "nats://b:4222", true),
+        ("NATS://a,b,tls://c", "nats://b:4222", true),
+        ("nats://a,nats://b", "nats://b:4222", false),
         ("a,b", "nats://b:4222", false),
         ("ws://a,wss://b", "wss://b/", true),
-        ("wss://a,ws://b", "ws://b/", false),
+        ("wss://a,ws://b:8080", "wss://b:8080/", true),
+        ("ws://a,ws://b", "ws://b/", false),
     ] {
         let flags = ConnectFlags { server: some(list), ..ConnectFlags::default() };
         let config = ConnectConfig::resolve(&flags, &Env::default()).unwrap();

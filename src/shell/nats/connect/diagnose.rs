@@ -188,7 +188,7 @@ pub(super) fn combine_failures(failures: Vec<(ServerAddr, Failure)>) -> Failure 
 const CA_HINT: &str = "pass the CA certificate that signed the server's certificate with --tlsca FILE";
 const PORT_HINT: &str = "use the client port (4222 by default)";
 const PLAIN_HINT: &str = "the server probably does not use TLS, so either enable it there, or use nats:// \
-    or ws:// and remove --tlsca, --tlscert, --tlskey and --tlsfirst";
+    or ws:// for every address and remove --tlsca, --tlscert, --tlskey and --tlsfirst";
 
 /// Returns the hint for a server that responded to the TLS handshake in plain text.
 fn not_tls_hint(server: &ServerAddr, config: &ConnectConfig) -> &'static str {
