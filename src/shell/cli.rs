@@ -156,13 +156,13 @@ pub struct RunFlags {
     /// Append every poll to this file, as a recording for `metawatch replay`
     #[arg(long, env = "METAWATCH_RECORD", hide_env_values = true, value_name = "FILE")]
     pub record: Option<PathBuf>,
-    /// Serve a status page, /metrics, /healthz and /readyz on this port of localhost. To allow access from other
-    /// hosts, add an address, such as 0.0.0.0:7778
+    /// Serve a status page, /metrics, /healthz and /readyz on this port of localhost. To serve the metrics and
+    /// probes to other hosts, add an address, such as 0.0.0.0:7778
     #[arg(long, env = "METAWATCH_LISTEN", hide_env_values = true, value_name = "[ADDRESS:]PORT")]
     #[arg(help_heading = "Status page", value_parser = access::listen_address)]
     pub listen: Option<SocketAddr>,
-    /// Allow browsers to open the status page with this host name; not needed for IP addresses, localhost or
-    /// Prometheus
+    /// Serve the status page, with the stream names of all accounts, to every host that can reach the --listen
+    /// address, and let browsers open it under this host name or an IP address. Not needed for Prometheus
     #[arg(long, env = "METAWATCH_LISTEN_HOST", hide_env_values = true, value_name = "NAME")]
     #[arg(help_heading = "Status page", value_delimiter = ',', requires = "listen")]
     #[arg(value_parser = access::host_name)]

@@ -10,7 +10,7 @@ mod connections;
 mod routes;
 mod stream;
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -51,7 +51,8 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 pub struct HttpOptions {
     /// The address to listen on.
     pub listen: SocketAddr,
-    /// The names of this host that a browser may use, besides its IP addresses.
+    /// The names of this host that a browser may use, besides its IP addresses. If there are none, other hosts
+    /// get only the metrics and the probes.
     pub hosts: Vec<String>,
 }
 
@@ -80,7 +81,8 @@ impl HttpServer {
         let (snapshots, receiver) = watch::channel(Arc::new(StatusSnapshot::default()));
         let (vitals, latest) = watch::channel(None);
         let clock = Clock::new();
-        let site = Arc::new(Site::new(receiver, latest, hosts, clock));
+        let is_shared = !hosts.is_empty();
+        let site = Arc::new(Site::new(receiver, latest, address.ip(), hosts, clock));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
         let thread = std::thread::Builder::new().name("http".to_owned()).spawn(move || {
             runtime.block_on(serve(listener, site));
@@ -88,11 +90,15 @@ impl HttpServer {
             runtime.shutdown_background();
         });
         tracing::info!("status page at http://{address}/");
-        if !address.ip().is_loopback() {
-            tracing::warn!(
+        match (address.ip().is_loopback(), is_shared) {
+            (true, _) => {}
+            (false, false) => {
+                tracing::info!("other hosts get only metrics and probes, because --listen-host is not set");
+            }
+            (false, true) => tracing::warn!(
                 hint = "put an authenticating proxy in front of it, or listen on 127.0.0.1",
                 "anyone who can reach {address} can read the status of the system"
-            );
+            ),
         }
         Ok(Self { address, snapshots: Some(snapshots), vitals, clock, thread: Some(thread.map_err(failed)?) })
     }
@@ -160,21 +166,21 @@ async fn serve(listener: TcpListener, site: Arc<Site>) {
             () = site.closed() => return,
             accepted = listener.accept() => accepted,
         };
-        let Ok((stream, _)) = accepted else {
+        let Ok((stream, peer)) = accepted else {
             sleep(ACCEPT_AGAIN).await;
             continue;
         };
         let live = IsLive::default();
-        let serving = tokio::spawn(connection(stream, Arc::clone(&site), Arc::clone(&live)));
+        let serving = tokio::spawn(connection(stream, peer.ip(), Arc::clone(&site), Arc::clone(&live)));
         connections.add(serving.abort_handle(), live);
     }
 }
 
 /// Serves one connection until it ends.
-async fn connection(stream: TcpStream, site: Arc<Site>, live: IsLive) {
+async fn connection(stream: TcpStream, peer: IpAddr, site: Arc<Site>, live: IsLive) {
     let io = TokioIo::new(WriteTimeoutStream::new(stream, WRITE_TIME));
     let service = service_fn(|request| {
-        let response = site.response(&request);
+        let response = site.response(&request, peer);
         live.fetch_or(matches!(response.body(), ResponseBody::Events(_)), Ordering::Relaxed);
         async move { Ok::<_, std::convert::Infallible>(response) }
     });

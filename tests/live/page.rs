@@ -1,5 +1,6 @@
 //! The status page of `metawatch run --listen` in a browser, while a real cluster loses a server.
 
+mod access;
 mod sidecars;
 
 use std::net::{Ipv4Addr, SocketAddr};

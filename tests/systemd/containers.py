@@ -79,6 +79,7 @@ def compose_pages(site):
     query = "curl --silent 'http://127.0.0.1:9090/api/v1/query?query=up==1'"
     until("a scrape", lambda: json.loads(machine.output(query) or "{}").get("data", {}).get("result"))
     machine.run("curl --fail --silent http://127.0.0.1:7778/readyz")
+    machine.run("curl --fail --silent http://127.0.0.1:7778/status.json")
     machine.run(f"{COMPOSE} kill n3")
     until("a page", lambda: re.search(r'"status":"firing".*META_001.*n3', machine.output(f"{COMPOSE} logs pager")))
     machine.run(f"{COMPOSE} down")

@@ -44,6 +44,8 @@ services:
       # After a server announces its shutdown, its alert remains a warning for this long.
       METAWATCH_PLANNED_GRACE: 5m
       METAWATCH_LISTEN: 0.0.0.0:7778
+      # Requests to the published port come from outside the container, so the status page must accept other hosts.
+      METAWATCH_LISTEN_HOST: localhost
       # Without a state file or other watchers, a generated ID would change when the servers restart, and the
       # forwarders would report missing heartbeats for the old one.
       METAWATCH_SYSTEM: demo

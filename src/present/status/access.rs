@@ -1,6 +1,6 @@
-//! Access to the status page: the address to listen on, and the accepted host names.
+//! Access to the status page: the address to listen on, the accepted clients, and the accepted host names.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Parses the value of `--listen`. A port alone means localhost only; any other address must be complete.
 ///
@@ -34,6 +34,18 @@ pub fn host_name(text: &str) -> Result<String, String> {
     Ok(text.to_ascii_lowercase())
 }
 
+/// Whether a connection from `peer` may read the status page and its data, which name the streams of all
+/// accounts. Other hosts may only if `--listen-host` gives at least one of the `names`.
+///
+/// The rest of 127.0.0.0/8 doesn't count as this host, because Istio's sidecar relays the requests of other
+/// pods from 127.0.0.6.
+pub(crate) fn may_read_status(peer: IpAddr, listen: IpAddr, names: &[String]) -> bool {
+    // A listener on one specific address can't be reached through localhost, and this host's own clients
+    // connect to it from that same address.
+    let this_host = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into(), listen.to_canonical()];
+    !names.is_empty() || this_host.contains(&peer.to_canonical())
+}
+
 /// Whether to serve a request with this `Host` header.
 ///
 /// This prevents DNS rebinding, in which a hostile website points its own name at our address. The browser
@@ -43,7 +55,7 @@ pub fn is_our_host(host: &str, names: &[String]) -> bool {
     let bare = match host.strip_prefix('[') {
         Some(rest) => {
             let Some((address, port)) = rest.split_once(']') else { return false };
-            return address.parse::<std::net::Ipv6Addr>().is_ok() && is_port(port);
+            return address.parse::<Ipv6Addr>().is_ok() && is_port(port);
         }
         None => match host.split_once(':') {
             Some((name, port)) if is_digits(port) => name,
@@ -84,6 +96,26 @@ mod tests {
         }
         for text in ["", ":", "65536", "host:8222", "127.0.0.1", "::1", "*:8222", "http://127.0.0.1:8222"] {
             assert!(read(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn other_hosts_need_listen_host() {
+        for (peer, listen, is_this_host) in [
+            ("127.0.0.1", "127.0.0.1", true),
+            ("127.0.0.1", "0.0.0.0", true),
+            ("::1", "::", true),
+            ("::ffff:127.0.0.1", "::", true),
+            ("192.0.2.1", "192.0.2.1", true),
+            ("192.0.2.2", "192.0.2.1", false),
+            ("192.0.2.1", "0.0.0.0", false),
+            ("127.0.0.6", "0.0.0.0", false),
+            ("::ffff:192.0.2.2", "::", false),
+            ("2001:db8::2", "::", false),
+        ] {
+            let may_read = |names| may_read_status(peer.parse().unwrap(), listen.parse().unwrap(), names);
+            assert_eq!(may_read(&[]), is_this_host, "{peer} to {listen}");
+            assert!(may_read(&["page.example.org".to_owned()]), "{peer} to {listen}");
         }
     }
 

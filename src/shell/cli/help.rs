@@ -84,6 +84,7 @@ With --listen:
   /healthz      200 unless the process hangs, even if no server responds
   /readyz       200 if it reaches the servers or is a standby, otherwise 503
   There is no authentication. It listens on localhost unless you set an address.
+  Other hosts get the first three paths only if you also set --listen-host.
 
 It exits with 0 on SIGINT and SIGTERM, and with 1 when it cannot start.";
 

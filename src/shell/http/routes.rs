@@ -1,5 +1,6 @@
 //! Routes HTTP requests and builds their responses.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,17 +29,18 @@ const TEXT: &str = "text/plain; charset=utf-8";
 struct Route {
     path: &'static str,
     response: fn(&Site, &HeaderMap) -> Response<ResponseBody>,
-    /// Whether clients other than browsers may use any `Host` header, such as the name of a service or pod.
-    any_host: bool,
+    /// Whether the route is for scrapers and probes, which may connect from any host and use any `Host` header,
+    /// such as the name of a service or pod. Its response must not name a stream, a consumer or an account.
+    is_public: bool,
 }
 
 const ROUTES: [Route; 6] = [
-    Route { path: "/", response: Site::page, any_host: false },
-    Route { path: "/status.json", response: Site::document, any_host: false },
-    Route { path: "/events", response: Site::events, any_host: false },
-    Route { path: "/metrics", response: Site::metrics, any_host: true },
-    Route { path: "/healthz", response: Site::health, any_host: true },
-    Route { path: "/readyz", response: Site::readiness, any_host: true },
+    Route { path: "/", response: Site::page, is_public: false },
+    Route { path: "/status.json", response: Site::document, is_public: false },
+    Route { path: "/events", response: Site::events, is_public: false },
+    Route { path: "/metrics", response: Site::metrics, is_public: true },
+    Route { path: "/healthz", response: Site::health, is_public: true },
+    Route { path: "/readyz", response: Site::readiness, is_public: true },
 ];
 
 /// The state that all request handlers share.
@@ -46,6 +48,7 @@ const ROUTES: [Route; 6] = [
 pub(super) struct Site {
     snapshots: watch::Receiver<Arc<StatusSnapshot>>,
     vitals: watch::Receiver<Option<(Stamp, Vitals)>>,
+    listen: IpAddr,
     hosts: Vec<String>,
     streams: Arc<Semaphore>,
     policy: HeaderValue,
@@ -56,11 +59,12 @@ impl Site {
     pub(super) fn new(
         snapshots: watch::Receiver<Arc<StatusSnapshot>>,
         vitals: watch::Receiver<Option<(Stamp, Vitals)>>,
+        listen: IpAddr,
         hosts: Vec<String>,
         clock: Clock,
     ) -> Self {
         let streams = Arc::new(Semaphore::new(STREAMS_MAX));
-        Self { snapshots, vitals, hosts, streams, policy: policy(), clock }
+        Self { snapshots, vitals, listen, hosts, streams, policy: policy(), clock }
     }
 
     /// Waits until the `HttpServer` is dropped, which closes the channel of status updates.
@@ -69,9 +73,10 @@ impl Site {
         while snapshots.changed().await.is_ok() {}
     }
 
-    /// Builds the response to a request, including the security headers. The request body is never read.
-    pub(super) fn response<B>(&self, request: &Request<B>) -> Response<ResponseBody> {
-        let mut response = self.choose(request);
+    /// Builds the response to a request from `peer`, including the security headers. The request body is
+    /// never read.
+    pub(super) fn response<B>(&self, request: &Request<B>, peer: IpAddr) -> Response<ResponseBody> {
+        let mut response = self.choose(request, peer);
         let secure = [
             (header::CONTENT_SECURITY_POLICY, self.policy.clone()),
             (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
@@ -88,18 +93,25 @@ impl Site {
         response
     }
 
-    fn choose<B>(&self, request: &Request<B>) -> Response<ResponseBody> {
+    fn choose<B>(&self, request: &Request<B>, peer: IpAddr) -> Response<ResponseBody> {
         let uri = request.uri();
         if uri.path_and_query().is_some_and(|path| path.as_str().len() > PATH_MAX) {
             return plain(StatusCode::URI_TOO_LONG, "this path is too long\n");
         }
         let route = ROUTES.iter().find(|route| route.path == uri.path());
+        // Only the connection's address shows where a client is, because the client chooses its headers.
+        if route.is_some_and(|route| !route.is_public)
+            && !access::may_read_status(peer, self.listen, &self.hosts)
+        {
+            let text = "the status page is served only to the watcher's own host. Use an SSH tunnel or kubectl port-forward, or allow other hosts with --listen-host\n";
+            return plain(StatusCode::FORBIDDEN, text);
+        }
         let named = request.headers().get(header::HOST).map(|host| host.to_str().unwrap_or_default());
         let named = uri.authority().map(|authority| authority.as_str()).or(named);
         match named {
             // The `Host` check prevents DNS rebinding, which only affects browsers. Scrapers and probes can
             // therefore skip it, and so can HTTP/1.0 requests without a `Host`, which no browser sends.
-            _ if route.is_some_and(|route| route.any_host) && !is_from_browser(request.headers()) => {}
+            _ if route.is_some_and(|route| route.is_public) && !is_from_browser(request.headers()) => {}
             None if request.version() == Version::HTTP_10 => {}
             Some(host) if access::is_our_host(host, &self.hosts) => {}
             _ => {
