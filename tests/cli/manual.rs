@@ -57,6 +57,19 @@ fn no_dead_links_or_orphan_documents() {
 }
 
 #[test]
+fn no_documented_or_shipped_export_is_public() {
+    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/deploy");
+    let shipped = ["user.conf", "service-export.conf"].map(|name| deploy.join(name));
+    let export = Regex::new(r#"(?m)\{ (stream|service): ".*|^\s*nsc add export .*"#).unwrap();
+    let restricted = Regex::new(r"accounts: \[\w| --private ").unwrap();
+    let texts = documents().into_iter().chain(shipped).map(|file| fs::read_to_string(file).unwrap());
+    let text: String = texts.collect();
+    let (private, public): (Vec<_>, Vec<_>) =
+        export.find_iter(&text).map(|found| found.as_str()).partition(|line| restricted.is_match(line));
+    assert!(public.is_empty() && !private.is_empty(), "{public:#?}");
+}
+
+#[test]
 fn cited_explain_topics_exist() {
     let named =
         Regex::new(r"metawatch explain ((?:\w+_\d+|Metawatch\w+|all-down|differing|edit|evacuate|interest|leftovers|lost-store|rebuild|rejoin|remove|restart|scale-down|scale|stale-voters)(?: [a-z_]+`)?)").unwrap();

@@ -25,6 +25,7 @@ use crate::cluster::application::Application;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, tested_version};
+use crate::fixtures::accounts::{sharing_alerts, shipped};
 use crate::fixtures::server::Server;
 
 const ALL: [&str; 3] = ["s1", "s2", "s3"];
@@ -33,10 +34,9 @@ const HOLD: Duration = Duration::from_secs(8);
 /// The number of seconds without a heartbeat after which every pager must have paged.
 const SILENCE: u64 = 22;
 
-/// Returns the accounts of `user.conf`, with the manual's user `pager` and the users of the test itself.
+/// Returns the accounts of `user.conf` with shared alerts, the manual's user `pager` and the test's own users.
 fn accounts(password: &str) -> String {
-    let read = |file| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).unwrap();
-    let manual = read("docs/consumers.md");
+    let manual = shipped("../../docs/consumers.md");
     let pager = manual.split("```").find(|block| block.contains("user: pager")).unwrap();
     let users = format!(
         r#"users: [{}
@@ -44,7 +44,7 @@ fn accounts(password: &str) -> String {
         {{ user: blind, password: blind, permissions: {{ publish: "metawatch.>" }} }}"#,
         &pager["text".len()..]
     );
-    let accounts = read("examples/deploy/user.conf").replacen("users: [", &users, 1);
+    let accounts = sharing_alerts().replacen("users: [", &users, 1);
     let placeholders = [r#""change-me""#, "$METAWATCH_PASSWORD", "$APP_PASSWORD", "$ALERTS_PASSWORD"];
     placeholders.iter().fold(accounts, |text, it| text.replace(it, &format!("{password:?}")))
 }

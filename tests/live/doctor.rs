@@ -15,7 +15,7 @@ use tokio::process::Command;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout, Node, tested_version};
-use crate::fixtures::accounts::{shipped, with_accounts, with_accounts_of};
+use crate::fixtures::accounts::{sharing_alerts, shipped, with_accounts, with_accounts_of};
 use crate::fixtures::forward::Forwarder;
 use crate::fixtures::server::{Certificates, Server};
 use crate::fixtures::{alone, in_time};
@@ -109,7 +109,7 @@ async fn check_undisturbed(subscriber: &mut Subscriber) {
 
 #[tokio::test]
 async fn shipped_config_passes_without_side_effects() {
-    let cluster = with_accounts("user.conf").await;
+    let cluster = with_accounts_of(&sharing_alerts()).await;
     let app = cluster.client("app").await.unwrap();
     let mut received = app.subscribe("metawatch.>").await.unwrap();
     app.flush().await.unwrap();
@@ -222,7 +222,7 @@ struct MissingPermission {
 /// Returns the shipped configuration with one extra user for each permission that can be removed, and a list
 /// of those users.
 fn users_missing_one_permission() -> (String, Vec<MissingPermission>) {
-    let text = shipped("user.conf");
+    let text = sharing_alerts();
     let mut accounts = text.clone();
     let mut cases = Vec::new();
     for (user, more) in [("metawatch", [].as_slice()), ("alerts", OWN.as_slice())] {

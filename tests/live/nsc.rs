@@ -18,7 +18,7 @@ use crate::support::skipped;
 #[tokio::test]
 async fn documented_steps_set_up_permissions_and_exports() {
     let Some(mut cluster) = OperatorCluster::start().await else { return };
-    cluster.run(&nsc_steps("docs/permissions.md"));
+    cluster.run(&(nsc_steps("docs/permissions.md") + &nsc_steps("docs/consumers.md")));
     let application = cluster.client("app.creds").await;
     let mut received = application.subscribe("metawatch.>").await.unwrap();
     // The server must reject this forged heartbeat, which would otherwise be the first message to arrive.
@@ -50,6 +50,39 @@ async fn documented_steps_set_up_permissions_and_exports() {
     for word in ["not permitted", "ermission", "cannot communicate with other watchers", "the micro service"]
     {
         assert!(!log.contains(word), "{log}");
+    }
+}
+
+#[tokio::test]
+async fn only_named_account_can_import_alerts() {
+    const SUBJECTS: [&str; 3] = ["metawatch.alert.>", "metawatch.critical.>", "metawatch.heartbeat"];
+    let Some(cluster) = OperatorCluster::start().await else { return };
+    cluster.run(&(nsc_steps("docs/permissions.md") + &nsc_steps("docs/consumers.md")));
+    // A public export shows when the third account's imports are in effect, and marks the end of the messages.
+    cluster.run(
+        "nsc add export --account SYS --subject metawatch.end
+        nsc add account --name THIRD
+        nsc add user --account THIRD --name third
+        nsc generate creds --account THIRD --name third --output-file third.creds
+        nsc add import --account APP --src-account SYS --remote-subject metawatch.end",
+    );
+    for subject in SUBJECTS.into_iter().chain(["metawatch.end"]) {
+        cluster
+            .run(&format!("nsc add import --account THIRD --src-account SYS --remote-subject '{subject}'"));
+    }
+    cluster.run("for account in SYS APP THIRD; do nsc push --account $account; done");
+    let watcher = cluster.client("nats.creds").await;
+    for (credentials, expected) in [("app.creds", SUBJECTS.len()), ("third.creds", 0)] {
+        let client = cluster.client(credentials).await;
+        let mut received = client.subscribe(">").await.unwrap();
+        // The subscription is in effect once the client has received its own message.
+        client.publish("start", "".into()).await.unwrap();
+        received.next().await.unwrap();
+        for subject in SUBJECTS.into_iter().chain(["metawatch.end"]) {
+            watcher.publish(subject.replace('>', "a"), "".into()).await.unwrap();
+        }
+        let before_end = received.take_while(|it| std::future::ready(it.subject.as_str() != "metawatch.end"));
+        assert_eq!(timeout(LONG, before_end.count()).await.unwrap(), expected, "{credentials}");
     }
 }
 

@@ -19,7 +19,7 @@ use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG};
-use crate::fixtures::accounts::{shipped, with_accounts, with_accounts_of, with_accounts_on};
+use crate::fixtures::accounts::{sharing_alerts, shipped, with_accounts, with_accounts_of, with_accounts_on};
 
 fn watcher(cluster: &Cluster, user: &str, more: &[&str]) -> Sidecar {
     let binary = Path::new(env!("CARGO_BIN_EXE_metawatch"));
@@ -47,7 +47,7 @@ fn assert_no_permission_errors(sidecar: &Sidecar) {
 
 #[tokio::test]
 async fn alerts_from_restricted_user_reach_app_account() {
-    let mut cluster = with_accounts("user.conf").await;
+    let mut cluster = with_accounts_of(&sharing_alerts()).await;
     let mut watch = cluster.observe(seen_by("app")).await.unwrap();
     let sidecar = watcher(&cluster, "metawatch", &["--inbox-prefix", "_METAWATCH"]);
     watch.expect_status(Status::Ok).await;
@@ -169,7 +169,7 @@ async fn pager_user_cannot_forge_alerts() {
     let page = shipped("../../docs/consumers.md");
     let user = page.split("```").find(|block| block.contains("user: pager")).unwrap();
     let users = format!("users: [{}", user["text".len()..].replace("change-me", "pager"));
-    let accounts = shipped("user.conf").replacen("users: [", &users, 1);
+    let accounts = sharing_alerts().replacen("users: [", &users, 1);
     let mut cluster = with_accounts_of(&accounts).await;
     let mut watch = cluster.observe(seen_by("app")).await.unwrap();
     let _sidecar = watcher(&cluster, "metawatch", &["--inbox-prefix", "_METAWATCH"]);

@@ -11,19 +11,19 @@ use serde_json::json;
 use super::{commands, root, shell};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
-use crate::fixtures::accounts::{shipped, with_accounts_of};
+use crate::fixtures::accounts::{sharing_alerts, with_accounts_of};
 use crate::fixtures::commands::eventually;
 use crate::fixtures::server::Server;
 use crate::support::skipped;
 
 const USERS: [&str; 4] = ["admin", "metawatch", "pager", "app"];
 
-/// Returns `user.conf` with the user `pager` of the manual.
+/// Returns `user.conf` with shared alerts, and the user `pager` of the manual.
 fn accounts() -> String {
     let page = fs::read_to_string(root().join("docs/consumers.md")).unwrap();
     let pager = page.split("```").find(|block| block.contains("user: pager")).unwrap();
     let pager = pager.trim_start_matches("text").replace("change-me", "pager");
-    shipped("user.conf").replacen("users: [", &format!("users: [{pager}"), 1)
+    sharing_alerts().replacen("users: [", &format!("users: [{pager}"), 1)
 }
 
 #[tokio::test]

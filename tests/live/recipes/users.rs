@@ -71,7 +71,7 @@ fn extra_server(url: &str, route: &str) -> String {
 
 #[tokio::test]
 async fn reloaded_permissions_block_forged_alerts() {
-    let mut after = super::shipped("user.conf");
+    let mut after = super::sharing_alerts();
     for user in ["metawatch", "app", "alerts"] {
         after = after.replace(&format!("${}_PASSWORD", user.to_uppercase()), user);
     }

@@ -15,7 +15,7 @@ use crate::cluster::application::{Application, assets, names};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG};
-use crate::fixtures::accounts::{shipped, with_accounts_of, with_service_exports};
+use crate::fixtures::accounts::{sharing_alerts, shipped, with_accounts_of, with_service_exports};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
@@ -66,7 +66,7 @@ pub(crate) async fn check_crash_loop(cluster: &mut Cluster, victim: &str) {
 
 #[tokio::test]
 async fn impact_and_ok_to_stop_work_through_exports() {
-    let mut cluster = with_accounts_of(&with_service_exports(&shipped("user.conf"))).await;
+    let mut cluster = with_accounts_of(&with_service_exports(&sharing_alerts())).await;
     let app = Application(cluster.client("app").await.unwrap());
     let host = app.request_with_retry("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await.unwrap();
     let host = host["cluster"]["leader"].as_str().unwrap();
