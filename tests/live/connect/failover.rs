@@ -89,6 +89,8 @@ async fn tls_failover_to_discovered_server() {
 #[tokio::test]
 async fn restart_uses_saved_server_addresses() {
     let mut cluster = Cluster::start(advertised()).await.unwrap();
+    // If s1 led, an election with a split vote could last long enough to page before s1 does.
+    crate::fixtures::faults::move_leadership_from(&mut cluster, "s1").await;
     let (dir, url, pager) = (cluster.dir(), cluster.url("s1"), Mock::default());
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     pager.listen_on(&address).await;
@@ -109,7 +111,8 @@ async fn restart_uses_saved_server_addresses() {
     let forwarder = Forwarder::start_in(&cluster, &flags, &as_app);
     forwarder.wait_for_log("connected to a fallback server").await;
     watcher.restart().unwrap();
-    assert_eq!(pager.sent(1).await[0].1["peer"]["name"], "s1");
+    let first = &pager.sent(1).await[0].1;
+    assert_eq!(first["peer"]["name"], "s1", "{first}\n{}", watcher.log());
     assert!(!forwarder.log().contains("any NATS server"), "{}", forwarder.log());
 }
 
