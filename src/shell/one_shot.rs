@@ -193,7 +193,8 @@ impl<'a> OneShotObserver<'a> {
     }
 
     fn may_be_minority(&self) -> bool {
-        self.last.as_ref().is_some_and(|last| note_without_a_leader(&last.step.view).is_some())
+        let view = self.last.as_ref().map(|last| &last.step.view);
+        view.is_some_and(|view| view.groups.is_empty() || note_without_a_leader(view).is_some())
     }
 
     fn evaluate(&mut self, gathered: &EpochData) {

@@ -91,7 +91,8 @@ impl FailoverHandle {
 
     /// Lets the client reconnect to the configured servers, and to these advertised ones.
     async fn update_pool(&self, advertised: &[String]) {
-        let cluster = self.client.server_info().cluster;
+        // A server without a cluster may be one of ours that has lost its `cluster` block, so keep its peers' addresses.
+        let cluster = self.client.server_info().cluster.or_else(|| self.dialer().system().cluster.clone());
         // A configured address now leads to a different cluster, so forget the addresses of the previous
         // cluster.
         if self.dialer().system().cluster.as_ref().is_some_and(|known| Some(known) != cluster.as_ref()) {
