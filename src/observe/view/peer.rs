@@ -7,7 +7,7 @@ use super::opinions::Opinions;
 use super::reply_index::ReplyIndex;
 use super::trackers::Trackers;
 use super::{Answer, Contact, Load, Opinion, PeerView, Route, Run, Symptoms};
-use crate::base::name::Name;
+use crate::base::name::{Name, PeerId};
 use crate::base::rare::Rare;
 use crate::base::rules::NAMESAKE_FLAG_MAX;
 use crate::observe::epoch::ServerKey;
@@ -201,7 +201,16 @@ impl PeerEvidence<'_> {
         routes.sort_by_key(|(_, route)| *route == Route::Lost);
         match routes.first() {
             Some((_, Route::Lost)) if !shown.answers_statsz => {
-                trackers.routes.on_lost(&self.observation, &trackers.silence)
+                let has_survived = |(name, _): &(Name, Route)| {
+                    let started =
+                        self.history.run_first_heard(&group.domain, PeerId::of_server(name.as_str()));
+                    self.server.is_none_or(|own| started <= Some(own.last_heard))
+                };
+                trackers.routes.on_lost(
+                    &self.observation,
+                    &trackers.silence,
+                    routes.iter().any(has_survived),
+                );
             }
             Some(_) => trackers.routes.on_held(shown.answers_statsz, &trackers.silence),
             None => {}

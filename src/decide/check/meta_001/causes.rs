@@ -113,7 +113,8 @@ fn cause_facts(examined: &ExaminedPeer<'_>) -> Facts {
     let (symptoms, history) = (&*peer.symptoms, context.history);
     let responds = peer.answer != Answer::None;
     let went_stale = history.routes_went_stale(group, peer);
-    let has_route = symptoms.routes.values().any(|route| *route == Route::Held);
+    let has_route = symptoms.routes.values().any(|route| *route == Route::Held)
+        && history.has_established_route(group, peer);
     let direct = history
         .meta_health(group, peer.id)
         .filter(|own| !has_route && own.replies_directly(peer, went_stale));
@@ -155,6 +156,7 @@ fn closing_means_crash(examined: &ExaminedPeer<'_>) -> bool {
     unannounced
         && peer.symptoms.gateways.is_empty()
         && !has_reopened(peer)
+        && context.history.route_closed_at_survivor(group, peer)
         && !context.history.routes_outlived_pings(group, peer)
 }
 

@@ -111,6 +111,16 @@ impl History {
         self.trackers_of(group, peer).is_some_and(|of| of.routes.outlived_pings())
     }
 
+    /// Whether a route to a silent peer has lasted for longer than it takes to reject one.
+    pub(crate) fn has_established_route(&self, group: &GroupView, peer: &PeerView) -> bool {
+        self.trackers_of(group, peer).is_some_and(|of| of.routes.are_established())
+    }
+
+    /// Whether a route to a silent peer closed although the server at its other end kept running.
+    pub(crate) fn route_closed_at_survivor(&self, group: &GroupView, peer: &PeerView) -> bool {
+        self.trackers_of(group, peer).is_some_and(|of| of.routes.closed_at_survivor())
+    }
+
     /// Whether some responding peer was already running when the silent peers last responded. A server that
     /// has just started is no evidence of a partition, because it may not have connected yet.
     pub(crate) fn has_survivor(&self, group: &GroupView) -> bool {

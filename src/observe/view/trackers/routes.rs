@@ -35,6 +35,10 @@ pub(crate) struct RouteTracker {
     our_side: State,
     /// For how many epochs no responding server held a connection to the peer, even if few responded.
     closed_epochs: u32,
+    /// The first and the last of the consecutive epochs in which some server has listed a connection to the peer.
+    held: Option<(Stamp, Stamp)>,
+    /// Whether a server that has run since the peer last responded has lost its connection to it.
+    closed_at_survivor: bool,
     were_held: bool,
     were_lost: bool,
     /// Whether connections stayed open to a peer that showed no activity. The other servers close those
@@ -139,6 +143,7 @@ impl RouteTracker {
         // A connection that appears after all had closed indicates that the peer is restarting, not that it
         // is frozen.
         let reopened = self.closed_epochs >= STANDING_EPOCHS_MIN;
+        self.held = silence.streak().map(|it| (self.held.map_or(it.until, |(first, _)| first), it.until));
         (self.state, self.our_side, self.were_held) = (State::Open, State::Open, lives || !reopened);
         if !reopened {
             self.closed_epochs = 0;
@@ -158,8 +163,16 @@ impl RouteTracker {
         self.went_stale = !has_life && (self.went_stale || !lately(streak.since));
     }
 
-    /// Records that no responding server has a connection to the peer.
-    pub(crate) fn on_lost(&mut self, observation: &Observation<'_>, silence: &SilenceTracker) {
+    /// Records that no responding server has a connection to the peer. `has_survivor` is whether one of them has
+    /// run since the peer last responded.
+    pub(crate) fn on_lost(
+        &mut self,
+        observation: &Observation<'_>,
+        silence: &SilenceTracker,
+        has_survivor: bool,
+    ) {
+        self.held = None;
+        self.closed_at_survivor |= has_survivor;
         if let Some(streak) = silence.streak().filter(|_| self.were_held && self.closed_epochs == 0) {
             // Add two poll intervals, because the fault began before the first request that the peer missed.
             let lasted = observation.epoch.closed.since(streak.since) + observation.rules.interval * 2;
@@ -197,6 +210,16 @@ impl RouteTracker {
         self.revived
     }
 
+    /// Whether a connection to the peer has lasted. A server lists even a route that it rejects, for as long as it
+    /// takes to check a hashed password, which can be longer than a poll interval.
+    pub(crate) fn are_established(&self) -> bool {
+        self.held.is_some_and(|(first, last)| last.since(first) >= STANDSTILL_MIN)
+    }
+
+    pub(crate) fn closed_at_survivor(&self) -> bool {
+        self.closed_at_survivor
+    }
+
     pub(crate) fn outlived_pings(&self) -> bool {
         self.outlived_pings
     }
@@ -232,8 +255,14 @@ impl RouteTracker {
     }
 
     pub(super) fn after_gap(&mut self) {
-        let Self { were_held, went_stale, .. } = *self;
-        *self = Self { were_held, went_stale, cluster: self.cluster.take(), ..Self::default() };
+        let Self { were_held, went_stale, closed_at_survivor, .. } = *self;
+        *self = Self {
+            were_held,
+            went_stale,
+            closed_at_survivor,
+            cluster: self.cluster.take(),
+            ..Self::default()
+        };
     }
 
     pub(super) fn save(&self, fields: &mut TrackerFields) {
