@@ -11,7 +11,7 @@ impl Daemon {
     pub fn new(options: Options, restored: Option<ReplicatedState>, now: Stamp) -> Self {
         let inventory = InventoryOptions { every: None, ..InventoryOptions::default() };
         Self::start(
-            Config { options, planned_grace: None, inventory, retired: [].into() },
+            Config { options, planned_grace: None, inventory, retired: [].into(), has_new_addresses: false },
             restored,
             AuxStateContents::new(),
             now,

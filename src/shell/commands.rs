@@ -39,6 +39,7 @@ use crate::publish::event::AlertEvent;
 use crate::shell::cli::brief::with_brief_help;
 use crate::shell::cli::{self, ListenFlags, OutputFlags, Refused, RuleFlags, VERSION, help};
 use crate::shell::failure::Failure;
+use crate::shell::log_queue;
 use crate::shell::nats::config::{ConnectFlags, Env};
 use crate::shell::service_manager::StatusLine;
 use crate::shell::terminal::report::{self, Out};
@@ -143,6 +144,11 @@ impl Action {
         }
     }
 
+    /// Whether the command runs until it is stopped, and pages depend on it.
+    fn is_service(&self) -> bool {
+        matches!(self, Self::Run(_)) || matches!(self, Self::Forward(args) if !args.flags.test)
+    }
+
     fn failure_code(&self) -> u8 {
         if matches!(self, Self::Check(_) | Self::OkToStop(_)) { cli::UNKNOWN } else { 1 }
     }
@@ -177,9 +183,14 @@ impl Action {
 pub fn main(words: &[OsString], env: &Env) -> u8 {
     match CommandLine::read(words) {
         Ok(line) => {
+            if line.action.as_ref().is_some_and(Action::is_service) {
+                log_queue::start();
+            }
             report::trace(&line.output, env);
             panic::exit_on_panic(line.action.as_ref().map_or(1, Action::failure_code));
-            execute(line, env)
+            let code = execute(line, env);
+            log_queue::finish();
+            code
         }
         Err(Refused { error, code }) => {
             report::refused(&error, env);
@@ -193,7 +204,7 @@ pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env:
     let invocation = Invocation { connect: &connect, env, quiet: output.quiet };
     let mut out = Out::stdout(output.color, env);
     let failure_code = action.as_ref().map_or(1, Action::failure_code);
-    let is_service = matches!(action, Some(Action::Run(_) | Action::Forward(_)));
+    let is_service = action.as_ref().is_some_and(Action::is_service);
     let done = match action {
         Some(action) => action.run(&invocation, &mut out),
         None => out.write(&with_brief_help(command_line()).render_help().to_string()).map(|()| 0),

@@ -88,6 +88,7 @@ pub(crate) struct RunConfig {
     pub(crate) inventory: InventoryOptions,
     pub(crate) planned_grace: Option<Duration>,
     pub(crate) retired: BTreeSet<Name>,
+    pub(crate) has_new_addresses: bool,
 }
 
 impl RunConfig {
@@ -98,6 +99,7 @@ impl RunConfig {
             inventory: InventoryOptions::default(),
             planned_grace: None,
             retired: BTreeSet::new(),
+            has_new_addresses: false,
         }
     }
 }
@@ -116,13 +118,17 @@ pub(crate) async fn watch(
     let RunOptions { settings, system, state, alerts, mode, record, page, notify } = run.options;
     let mut service_manager = ServiceManager::open(notify.as_ref());
     let mut page = StatusPage::start(page)?;
-    let (interval, retired) = (settings.rules.interval, run.retired);
-    let mut recorder = record.map(|path| Recorder::rotating(&path, interval, run.rotation)).transpose()?;
+    let RunConfig {
+        rotation, inventory: inventory_options, planned_grace, retired, has_new_addresses, ..
+    } = run;
+    let interval = settings.rules.interval;
+    let mut recorder = record.map(|path| Recorder::rotating(&path, interval, rotation)).transpose()?;
     let answers = recorder.as_mut().map(|recorder| recorder.reply_log(clock));
     let (state, held) = StateFile::open(&state)?.unzip();
     let state_path = state.as_ref().map(|state| state.path().to_owned());
     let config = &config.watching_every(interval).with_state_file(state_path.as_deref());
     let alerts = alerts.map(|alerts| alerts.with_state_file(state_path.as_deref()));
+    let (aux_state_files, aux_states) = AuxStateFiles::open(state.as_ref());
     let (saved, saves) = mpsc::channel(REPORTS_MAX);
     let writer = state.map(|state| writer_of(state, saved)).transpose()?;
     let connection = first_connection(config, shutdown.as_mut(), &mut service_manager, &page, clock).await?;
@@ -133,7 +139,8 @@ pub(crate) async fn watch(
     let options = CollectorOptions { events: true, raw: recorder.is_some(), again: true };
     page.set_connection(config, connection.failover_handle());
     let inventory = InventoryTasks::start(config, connection.failover_handle(), clock, &settings.prefix);
-    let rounds = Rounds::start(config, connection.failover_handle(), clock, &settings.prefix, run.inventory);
+    let rounds =
+        Rounds::start(config, connection.failover_handle(), clock, &settings.prefix, inventory_options);
     connection.spawn(crate::shell::nats::failover::fail_back);
     let follow_ups = FollowUpTask::on(connection.failover_handle()).recorded_in(answers);
     let rejection = connection.failover_handle().rejection();
@@ -144,8 +151,7 @@ pub(crate) async fn watch(
     let (client, inbox_prefix) = (poller.collector.client().clone(), config.inbox_prefix.clone());
     let (peer_limit, timeout) = (client.server_info().max_payload, config.timeout);
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
-    let watcher = Config { options, planned_grace: run.planned_grace, inventory: run.inventory, retired };
-    let (aux_state_files, aux_states) = AuxStateFiles::open(state_path.as_deref());
+    let watcher = Config { options, planned_grace, inventory: inventory_options, retired, has_new_addresses };
     let daemon = Daemon::start(watcher, held.flatten(), aux_states, clock.now());
     let alert_connection = connection_of(alerts, &client, interval, &poller);
     let (published, publications) = mpsc::channel(REPORTS_MAX);
@@ -483,6 +489,7 @@ impl Driver {
             (LossKind::PeerMessages, self.peers.refused()),
             (LossKind::Requests, self.requests.failed()),
             (LossKind::Unsynced, unsynced),
+            (LossKind::LogLines, super::log_queue::dropped_lines()),
         ];
         let parts = own.into_iter().chain(self.publisher.lost()).chain(in_epochs);
         let mut totals = BTreeMap::<LossKind, u64>::new();

@@ -6,7 +6,9 @@
 
 pub mod atomic_file;
 pub mod clock;
+mod disk;
 pub mod failure;
+mod log_queue;
 mod text_file;
 
 pub(crate) mod nats;

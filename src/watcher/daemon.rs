@@ -107,6 +107,8 @@ pub(crate) struct Config {
     pub(crate) inventory: InventoryOptions,
     /// The meta groups that are gone for good.
     pub(crate) retired: BTreeSet<Name>,
+    /// Whether the watcher has none of the addresses with which it last ran.
+    pub(crate) has_new_addresses: bool,
 }
 
 /// What the daemon is waiting for.
@@ -171,7 +173,7 @@ impl Daemon {
         aux_states: AuxStateContents,
         now: Stamp,
     ) -> Self {
-        let Config { options, planned_grace, inventory, retired } = config;
+        let Config { options, planned_grace, inventory, retired, has_new_addresses } = config;
         let Options { settings, system, mode, shared, timeout, persistent, peer_limit } = options;
         let Monitor { name, instance, .. } = settings.monitor.clone();
         let me = WatcherIdentity::new(instance, name, now.wall_ns());
@@ -182,6 +184,9 @@ impl Daemon {
         pipeline.planned_grace = planned_grace;
         pipeline.keeper().options = inventory;
         pipeline.history().retire(retired, now);
+        if has_new_addresses {
+            pipeline.history().expect_replacement();
+        }
         let mut daemon = Self {
             pipeline: match system {
                 Some(name) => pipeline.of_system(name),

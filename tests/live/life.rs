@@ -97,6 +97,9 @@ rows! {
     rebuild_with_new_names_under_running_watchers: Single(""), 2,
         [SignalWatchers("STOP"), Crash("main"), Rebuild { servers: NEW_NAMES, cluster: "main" },
          SignalWatchers("CONT")];
+    watchers_restart_on_a_cluster_that_took_their_addresses: Single(""), 2,
+        [StopWatchers(2), Crash("main"), Rebuild { servers: NEW_NAMES, cluster: "green" }, StartWatchers(""),
+         ExpectPage("META_101"), Retire("default")];
     site_is_retired_with_five_watchers: WithLeaf, 5,
         [StopOneByOne("edge"), ExpectPage("META_101"), ExpectOkToStop, Retire("edge")];
 }
@@ -115,6 +118,9 @@ rows! {
         [StopWatchers(1), SwitchToNewCluster(""), StartWatchers("")];
     blue_green_to_new_domain_with_open_alerts: Single("blue"), 3,
         [StopOneByOne("main"), ExpectPage("META_001"), SwitchToNewCluster("green")];
+    old_cluster_is_retired_as_its_addresses_move: Single(""), 2,
+        [StopOneByOne("main"), ExpectPage("META_001"), StopWatchers(2),
+         Rebuild { servers: NEW_NAMES, cluster: "green" }, StartWatchers("default"), ExpectLog("another system")];
     addresses_move_to_new_cluster: Single(""), 3,
         [SignalWatchers("STOP"), Crash("main"), Rebuild { servers: NEW_NAMES, cluster: "green" },
          SignalWatchers("CONT"), ExpectPage("META_101"), ExpectOkToStop, Retire("default")];

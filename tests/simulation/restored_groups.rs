@@ -241,6 +241,10 @@ impl Sites {
     fn restart_with_retired(&mut self, groups: &[&str]) {
         self.restart_watcher(1);
         self.watcher.history().retire(groups.iter().map(|name| (*name).into()).collect(), at(self.second));
+        self.poll_as_standby();
+    }
+
+    fn poll_as_standby(&mut self) {
         self.watcher.set_active(false);
         (0..3).for_each(|_| self.poll());
         self.watcher.set_active(true);
@@ -253,7 +257,7 @@ impl Sites {
 }
 
 #[test]
-fn restart_on_another_system_leaves_no_page() {
+fn restart_with_the_addresses_of_another_system_leaves_no_page() {
     let same_names = "group b1 b2 b3 leader b1 version 2.15 cluster green";
     let same_cluster = "group g1 g2 g3 leader g1 version 2.10 cluster blue";
     for new in [GREEN, HUB, same_names, same_cluster] {
@@ -264,10 +268,40 @@ fn restart_on_another_system_leaves_no_page() {
             sites.apply(faults);
             assert_eq!(sites.pages.is_empty(), faults.is_empty(), "{faults}");
             sites.replace_servers(new);
-            for _ in 0..2 {
-                sites.restart_with_retired(&[]);
+            for has_new_addresses in [true, false] {
+                sites.restart_watcher(1);
+                if has_new_addresses {
+                    sites.watcher.history().expect_replacement();
+                }
+                sites.poll_as_standby();
                 // A hub that keeps its cluster name is still our system, so its leaf site is missed.
                 sites.expect_pages(if new == same_cluster { &[EDGE_IS_LOST] } else { &[] });
+            }
+        }
+    }
+}
+
+#[test]
+fn restart_on_a_cluster_that_took_over_the_address_pages_until_the_old_one_is_retired() {
+    for (new, faults) in [(GREEN, ""), (HUB, ""), (GREEN, "b3 crashed")] {
+        for is_planned in [false, true] {
+            let mut sites = Sites::new([BLUE]);
+            sites.apply(faults);
+            let open = sites.pages.clone();
+            sites.replace_servers(new);
+            for _ in (0..2).filter(|_| !is_planned) {
+                sites.restart_with_retired(&[]);
+                sites.apply("");
+                assert!(
+                    sites.pages.values().any(|it| it.contains("cluster blue are unreachable")),
+                    "{:?}",
+                    sites.pages
+                );
+                assert!(open.keys().all(|incident| sites.pages.contains_key(incident)), "{:?}", sites.pages);
+            }
+            for retired in [&["default"][..], &[]] {
+                sites.restart_with_retired(retired);
+                sites.expect_pages(&[]);
             }
         }
     }

@@ -47,7 +47,13 @@ fn start(options: &Options, saved: Option<ReplicatedState>, now: i64) -> Daemon 
     let files =
         AuxState::ALL.into_iter().filter(|_| options.persistent).map(|aux_state| (aux_state, None)).collect();
     Daemon::start(
-        Config { options: options.clone(), planned_grace: None, inventory, retired: [].into() },
+        Config {
+            options: options.clone(),
+            planned_grace: None,
+            inventory,
+            retired: [].into(),
+            has_new_addresses: false,
+        },
         saved,
         files,
         stamp(now),

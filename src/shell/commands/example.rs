@@ -52,7 +52,7 @@ const EXAMPLES: &[Example] = examples! {
         "restore-streams.sh": "restores streams after the meta log was deleted",
         "Containerfile": "a container image for metawatch",
         "kubernetes/nats-values.yaml": "sidecars for the NATS Helm chart",
-        "kubernetes/deployment.yaml": "a Deployment of two watchers",
+        "kubernetes/deployment.yaml": "a StatefulSet of two watchers",
         "kubernetes/service-monitor.yaml": "a ServiceMonitor for the Prometheus operator",
         "kubernetes/forward.yaml": "a Deployment of two forwarders",
         "kubernetes/guard-policy.yaml": "pauses a rollout while a server is not ready",

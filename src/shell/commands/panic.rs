@@ -5,6 +5,7 @@
 //! are never joined, such as those of the NATS client.
 
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::log_queue;
 use crate::shell::terminal::report;
 
 /// Makes every later panic end the process with this exit code.
@@ -15,9 +16,16 @@ use crate::shell::terminal::report;
 pub(super) fn exit_on_panic(code: u8) {
     let print_panic = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        // The message goes straight to stderr, which may be blocked.
+        let exit_anyway = move || {
+            std::thread::sleep(log_queue::FLUSH_TIMEOUT * 5);
+            std::process::exit(code.into())
+        };
+        std::thread::Builder::new().spawn(exit_anyway).ok();
         print_panic(panic);
         let hint = "restart it, and report this bug with the lines above";
         report::failed(&Failure::new(FailureKind::Io, "exiting because of an internal error", hint));
+        log_queue::finish();
         std::process::exit(code.into());
     }));
 }

@@ -15,6 +15,7 @@ use crate::decide::impact::InventoryOptions;
 use crate::pipeline::Settings;
 use crate::shell::cli::{RunFlags, values};
 use crate::shell::daemon::{self, RunConfig, RunOptions};
+use crate::shell::disk;
 use crate::shell::failure::Failure;
 use crate::shell::files::state_file::StateLocation;
 use crate::shell::nats::config::ConnectConfig;
@@ -61,9 +62,14 @@ fn inventory_options(text: &str) -> Result<InventoryOptions, String> {
 /// Watches until SIGINT or SIGTERM.
 pub(super) fn run(RunArgs { flags, watcher }: &RunArgs, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let (config, options) = run_options(flags, invocation)?;
-    if let Some(system) = &options.system {
-        options.state.inherit(&config, &options.settings.prefix, system.as_str());
-    }
+    let (state, connection) = (options.state.clone(), config.clone());
+    let (prefix, system) = (options.settings.prefix.clone(), options.system.clone());
+    let earlier_servers = disk::within(disk::OPEN_TIMEOUT, move || {
+        let inherited = system.and_then(|system| state.inherit(&connection, &prefix, system.as_str()));
+        inherited.or_else(|| state.given_servers())
+    });
+    let is_configured = |url: &String| config.servers.iter().any(|server| server.as_url_str() == url);
+    let has_new_addresses = earlier_servers.flatten().is_some_and(|urls| !urls.iter().any(is_configured));
     block_on(async {
         let run = RunConfig {
             options,
@@ -79,6 +85,7 @@ pub(super) fn run(RunArgs { flags, watcher }: &RunArgs, invocation: &Invocation<
                 .map(|name| Name::new(name.trim()))
                 .filter(|name| !name.is_empty())
                 .collect(),
+            has_new_addresses,
         };
         daemon::watch(&config, run, stop_signal()).await
     })

@@ -2,14 +2,13 @@
 //! restarts. Each has its own file beside the state file, so that a corrupt file doesn't affect the others.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 
-use crate::shell::files::state_file::{Persistent, StateFile, StateLocation, StateWriter};
+use crate::shell::files::state_file::{Persistent, StateFile, StateWriter};
 use crate::watcher::daemon::{AuxState, AuxStateContents, Input};
 
 #[derive(Serialize, Deserialize)]
@@ -32,14 +31,12 @@ pub(super) struct AuxStateFiles {
 impl AuxStateFiles {
     /// Opens the auxiliary files next to the state file `state`. Returns their writers and their saved
     /// contents.
-    pub(super) fn open(state: Option<&Path>) -> (Self, AuxStateContents) {
+    pub(super) fn open(state: Option<&StateFile>) -> (Self, AuxStateContents) {
         // The channel for write results needs only one slot per file, because each file has at most one write
         // in progress.
         let (report, results) = mpsc::channel(AuxState::ALL.len());
         let open = |aux_state: AuxState| {
-            let mut path = state?.as_os_str().to_owned();
-            path.push(format!(".{}", aux_state.name()));
-            let (file, held) = StateFile::open(&StateLocation::IfPossible(path.into())).ok()??;
+            let (file, held) = state?.open_companion(aux_state.name())?;
             let report = report.clone();
             let writer =
                 file.into_writer(move |saved| drop(report.try_send(Input::AuxStateSaved(aux_state, saved))));

@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::base::stamp::{Stamp, millis};
 use crate::observe::epoch::EpochData;
 use crate::shell::clock::Clock;
+use crate::shell::disk;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::collect::Capture;
 use crate::shell::nats::config::reason;
@@ -84,10 +85,15 @@ impl Recorder {
                 "choose a --record file in an existing directory that this user can write to",
             )
         };
-        let first = Destination::open(&path, max_bytes).map_err(|error| failed(&error))?;
+        let own = path.clone();
+        let first = match disk::within(disk::OPEN_TIMEOUT, move || Destination::open(&own, max_bytes)) {
+            Some(Err(error)) if !disk::is_disk_failure(&error) => return Err(failed(&error)),
+            // The writer tries a failing disk again, and reports its error.
+            opened => opened.and_then(Result::ok),
+        };
         let (epochs, jobs) = mpsc::channel(WAITING_MAX);
         let (ended, done) = oneshot::channel();
-        let writer = LineWriter::new(Some(first), {
+        let writer = LineWriter::new(first, {
             let path = path.clone();
             move || Destination::open(&path, max_bytes)
         });

@@ -3,7 +3,7 @@
 //! It holds one [`ReplicatedState`], or the state of [`crate::forward`], after a header line with the kind of
 //! file and a checksum. The file is replaced atomically, so a crash during a write leaves either the old or
 //! the new content. An unrecognized or damaged file is moved aside, never overwritten. **Invariant:** disk
-//! problems neither delay nor stop a running watcher.
+//! problems neither delay nor stop a running watcher, and delay its start by a few seconds at most.
 
 mod inherit;
 
@@ -23,6 +23,7 @@ use sha2::{Digest, Sha256};
 use crate::base::name::{base62, parser_error, printable};
 use crate::publish::replicated_state::ReplicatedState;
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};
+use crate::shell::disk;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{ConnectConfig, Env, reason};
 use crate::tools::forward::SavedForward;
@@ -43,7 +44,7 @@ pub enum StateLocation {
     Nowhere,
     /// In this file, if possible. It is the default location, so a failure is only a warning.
     IfPossible(PathBuf),
-    /// In this file. If it cannot be used, the watcher does not start.
+    /// In this file. If the path is wrong, the watcher does not start.
     In(PathBuf),
 }
 
@@ -156,8 +157,8 @@ impl From<String> for Unreadable {
 #[derive(Debug)]
 pub struct StateFile {
     path: PathBuf,
-    /// Never read. Dropping it releases the lock.
-    lock: File,
+    /// Dropping it releases the lock. `None` if the disk was failing, in which case each write tries to take it.
+    lock: Option<File>,
 }
 
 /// The handle of the thread that writes the state file.
@@ -169,61 +170,56 @@ pub struct StateWriter<T> {
 
 impl StateFile {
     /// Opens the file and reads the saved state, if any. Returns `None` if the state is kept only in memory.
-    /// A damaged file is moved aside, which is not an error. Fails if an explicitly chosen location is not
-    /// writable, or is used by another process or command.
+    /// A damaged file is moved aside, which is not an error, and neither is a failing disk. Fails if an explicitly
+    /// chosen path is wrong, or is used by another process or command.
     pub fn open<T: Persistent>(location: &StateLocation) -> Result<Option<(Self, Option<T>)>, Failure> {
         let (path, is_required) = match location {
             StateLocation::Nowhere => return Ok(None),
             StateLocation::IfPossible(path) => (path, false),
             StateLocation::In(path) => (path, true),
         };
-        match Self::open_at(path) {
-            Ok(opened) => Ok(Some(opened)),
-            Err(failure) if is_required => Err(failure),
-            Err(failure) => {
-                tracing::warn!(hint = failure.hint(), "{failure}, so {}", T::WITHOUT);
-                Ok(None)
+        let own = path.clone();
+        let claimed = disk::within(disk::OPEN_TIMEOUT, move || claim(&own));
+        let failure = match claimed.unwrap_or_else(|| Err(ClaimError::Disk(disk::NOT_RESPONDING.to_owned())))
+        {
+            Ok((lock, held)) => return Ok(Some((Self { path: path.clone(), lock: Some(lock) }, held))),
+            Err(ClaimError::Mistake(failure)) if is_required => return Err(failure),
+            Err(ClaimError::Mistake(failure)) => failure,
+            Err(ClaimError::Disk(why)) => {
+                // A container with a read-only file system never has a file at the default path.
+                if let Some(opened) = Self::read_only(path).filter(|(_, held)| is_required || held.is_some())
+                {
+                    let hint = "repair the disk. The file is written again as soon as that works";
+                    tracing::warn!(
+                        hint,
+                        "cannot write the state file {}: {why}, so {}",
+                        path.display(),
+                        T::WITHOUT
+                    );
+                    return Ok(Some(opened));
+                }
+                cannot_use(path, &why)
             }
+        };
+        tracing::warn!(hint = failure.hint(), "{failure}, so {}", T::WITHOUT);
+        Ok(None)
+    }
+
+    /// Opens `FILE.name`, if that is possible.
+    pub(crate) fn open_companion<T: Persistent>(&self, name: &str) -> Option<(Self, Option<T>)> {
+        let path = companion_of(&self.path, name);
+        if self.lock.is_some() {
+            Self::open(&StateLocation::IfPossible(path)).ok()?
+        } else {
+            Self::read_only(&path)
         }
     }
 
-    fn open_at<T: Persistent>(path: &Path) -> Result<(Self, Option<T>), Failure> {
-        let failed = |why: &str| cannot_use(path, why);
-        let unusable = |error: &io::Error| unusable(path, error);
-        check_kind(path)?;
-        if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
-            fs::create_dir_all(dir).map_err(|error| unusable(&error))?;
-        }
-        let lock =
-            open_regular(&companion_of(path, "lock"), &mut options()).map_err(|error| unusable(&error))?;
-        match try_lock(&lock) {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => {
-                let message = format!("another metawatch process is using the state file {}", path.display());
-                let hint = "give each watcher its own --state FILE, or --state none";
-                return Err(Failure::new(FailureKind::Io, message, hint));
-            }
-            Err(TryLockError::Error(error)) => {
-                return Err(failed(&format!("it cannot be locked ({})", reason(&error))));
-            }
-        }
-        let held = match read(path) {
-            Ok(held) => held,
-            Err(Unreadable { why, is_from_other_command: true }) => {
-                return Err(other_command_error(path, &why));
-            }
-            Err(Unreadable { why, .. }) => {
-                let aside = set_aside(path).map_err(|error| unusable(&error))?;
-                tracing::error!(
-                    file = %path.display(),
-                    kept_as = %aside.display(),
-                    "the state file {why}. It has been moved aside, and {}", T::SET_ASIDE
-                );
-                None
-            }
-        };
-        remove_leftovers(path).map_err(|error| unusable(&error))?;
-        Ok((Self { path: path.to_owned(), lock }, held))
+    /// Reads what it can from a disk that doesn't accept writes. Returns `None` if reading hangs too.
+    fn read_only<T: Persistent>(path: &Path) -> Option<(Self, Option<T>)> {
+        let own = path.to_owned();
+        let held = disk::within(disk::OPEN_TIMEOUT, move || read(&own).ok().flatten())?;
+        Some((Self { path: path.to_owned(), lock: None }, held))
     }
 
     /// Returns the path of the file.
@@ -241,7 +237,7 @@ impl StateFile {
         let (woken, wakes) = sync_channel::<()>(1);
         let newest = Arc::new(Mutex::new(None));
         let unsynced = Arc::new(AtomicU64::new(0));
-        let Self { path, lock } = self;
+        let Self { path, mut lock } = self;
         // This thread syncs the latest state file to disk, in case the host crashes. It is separate so that
         // writes never wait for `fsync`.
         let (file, failed) = (newest.clone(), unsynced.clone());
@@ -255,6 +251,15 @@ impl StateFile {
         })?;
         let write = move || {
             for state in waiting {
+                if lock.is_none() {
+                    match claim::<T>(&path) {
+                        Ok((claimed, _)) => lock = Some(claimed),
+                        Err(error) => {
+                            saved(Err(error.to_string()));
+                            continue;
+                        }
+                    }
+                }
                 let written = encode(&state)
                     .map_err(|error| error.to_string())
                     .and_then(|bytes| replace(&path, &bytes, 0o600).map_err(|error| reason(&error)));
@@ -270,6 +275,57 @@ impl StateFile {
         thread::Builder::new().name("state-file".to_owned()).spawn(write)?;
         Ok(StateWriter { states, unsynced })
     }
+}
+
+/// Why a state file can't be used.
+#[derive(Debug, thiserror::Error)]
+enum ClaimError {
+    /// The path or its permissions are wrong, which only the operator can change.
+    #[error("{0}")]
+    Mistake(Failure),
+    #[error("{0}")]
+    Disk(String),
+}
+
+/// Locks the file and reads the saved state, if any.
+fn claim<T: Persistent>(path: &Path) -> Result<(File, Option<T>), ClaimError> {
+    let failed = |error: io::Error| match disk::is_disk_failure(&error) {
+        true => ClaimError::Disk(reason(&error)),
+        false => ClaimError::Mistake(cannot_use(path, &reason(&error))),
+    };
+    check_kind(path).map_err(ClaimError::Mistake)?;
+    if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
+        fs::create_dir_all(dir).map_err(failed)?;
+    }
+    let lock = open_regular(&companion_of(path, "lock"), &mut options()).map_err(failed)?;
+    match try_lock(&lock) {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => {
+            let message = format!("another metawatch process is using the state file {}", path.display());
+            let hint = "give each watcher its own --state FILE, or --state none";
+            return Err(ClaimError::Mistake(Failure::new(FailureKind::Io, message, hint)));
+        }
+        Err(TryLockError::Error(error)) => {
+            return Err(ClaimError::Disk(format!("it cannot be locked ({})", reason(&error))));
+        }
+    }
+    let held = match read(path) {
+        Ok(held) => held,
+        Err(Unreadable { why, is_from_other_command: true }) => {
+            return Err(ClaimError::Mistake(other_command_error(path, &why)));
+        }
+        Err(Unreadable { why, .. }) => {
+            let aside = set_aside(path).map_err(failed)?;
+            tracing::error!(
+                file = %path.display(),
+                kept_as = %aside.display(),
+                "the state file {why}. It has been moved aside, and {}", T::SET_ASIDE
+            );
+            None
+        }
+    };
+    remove_leftovers(path).map_err(failed)?;
+    Ok((lock, held))
 }
 
 impl<T> StateWriter<T> {
@@ -346,13 +402,6 @@ fn cannot_use(path: &Path, why: &str) -> Failure {
 fn other_command_error(path: &Path, why: &str) -> Failure {
     let message = format!("the state file {} {why}", path.display());
     Failure::new(FailureKind::Io, message, "give each command its own --state FILE")
-}
-
-fn unusable(path: &Path, error: &io::Error) -> Failure {
-    match error.get_ref() {
-        Some(own) => cannot_use(path, &own.to_string()),
-        None => cannot_use(path, &reason(error)),
-    }
 }
 
 /// Fails if the path exists and is not a regular file.

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use crate::base::stamp::Stamp;
 use crate::shell::clock::Clock;
+use crate::shell::disk;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::files::state_file::{StateFile, StateLocation, StateWriter};
 use crate::shell::nats::config::{ConnectConfig, Env};
@@ -128,12 +129,11 @@ pub(super) fn default_location(
     let location = StateLocation::usual_of_forward(env, connection, prefix, &names);
     // `forward` has no `--system` flag, but the packaged systemd units give it the watcher's environment,
     // which includes the system name.
-    location.inherit_for_forwarder(
-        connection,
-        prefix,
-        env.variable("METAWATCH_SYSTEM"),
-        &names,
-        alertmanagers,
-    );
+    let (system, own) = (env.variable("METAWATCH_SYSTEM").map(str::to_owned), location.clone());
+    let (connection, prefix, receivers) = (connection.clone(), prefix.to_owned(), receivers.to_vec());
+    disk::within(disk::OPEN_TIMEOUT, move || {
+        let names: Vec<&str> = receivers.iter().map(|(_, name)| name.as_str()).collect();
+        own.inherit_for_forwarder(&connection, &prefix, system.as_deref(), &names, alertmanagers);
+    });
     location
 }

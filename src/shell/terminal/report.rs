@@ -14,6 +14,7 @@ use crate::present::report::style::{Style, wrapped};
 use crate::shell::atomic_file::{file_at, replace};
 use crate::shell::cli::{ColorWhen, LineFormat, OutputFlags};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::log_queue;
 use crate::shell::nats::config::Env;
 use crate::shell::service_manager::is_journal;
 
@@ -125,7 +126,7 @@ fn colored(when: ColorWhen, terminal: bool, env: &Env) -> bool {
 
 /// Writes one line to stderr. If even that fails, nothing can be done.
 fn write_stderr(line: &str) {
-    drop(writeln!(io::stderr().lock(), "{line}"));
+    drop(log_queue::stderr().write_all(format!("{line}\n").as_bytes()));
 }
 
 /// Writes a label such as `error: ` and an already escaped message to stderr. Lines are wrapped only in a
@@ -260,7 +261,7 @@ fn log_writer() -> Box<dyn Write> {
     if LOG_SUPPRESSED.load(Ordering::Relaxed) && io::stderr().is_terminal() {
         Box::new(io::sink())
     } else {
-        Box::new(io::stderr())
+        log_queue::stderr()
     }
 }
 

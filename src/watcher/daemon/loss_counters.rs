@@ -49,10 +49,12 @@ pub enum LossKind {
     Unsynced,
     /// Polls and payloads that could not be written to the `--record` file.
     Recorded,
+    /// Log lines that were dropped because stderr was blocked.
+    LogLines,
 }
 
 impl LossKind {
-    pub(super) const ALL: [Self; 14] = [
+    pub(super) const ALL: [Self; 15] = [
         Self::PeerMessages,
         Self::Disbelieved,
         Self::Requests,
@@ -67,6 +69,7 @@ impl LossKind {
         Self::SavedEntries,
         Self::Unsynced,
         Self::Recorded,
+        Self::LogLines,
     ];
 
     /// Returns this kind's key in the `lost` field of heartbeats.
@@ -86,11 +89,13 @@ impl LossKind {
             Self::SavedEntries => "saved_entries",
             Self::Unsynced => "unsynced",
             Self::Recorded => "recorded",
+            Self::LogLines => "log_lines",
         }
     }
 
-    fn message_and_hint(self) -> (&'static str, &'static str) {
-        match self {
+    /// Returns `None` for log lines, which the log itself reports once it is no longer blocked.
+    fn message_and_hint(self) -> Option<(&'static str, &'static str)> {
+        Some(match self {
             Self::PeerMessages => (
                 "dropped invalid or excess messages on the watchers' subjects",
                 "allow only metawatch to publish on <prefix>.watcher.*",
@@ -138,7 +143,8 @@ impl LossKind {
                 "polls or payloads are missing from the recording",
                 "use --record with a file on a faster disk, or one with more free space",
             ),
-        }
+            Self::LogLines => return None,
+        })
     }
 }
 
@@ -187,7 +193,7 @@ impl LossCounters {
             if count.total == count.logged || waits {
                 continue;
             }
-            let (what, hint) = kind.message_and_hint();
+            let Some((what, hint)) = kind.message_and_hint() else { continue };
             let (more, total) = (count.total - count.logged, count.total);
             lines.push(Line::warn(format!("{what} ({more} more, {total} in total)")).hint(hint));
             (count.logged, count.logged_at) = (total, Some(now));

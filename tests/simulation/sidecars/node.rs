@@ -125,7 +125,8 @@ impl Node {
         };
         let usual = InventoryOptions::default();
         let inventory = InventoryOptions { every: usual.every.filter(|_| has_inventory), ..usual };
-        let config = Config { options, planned_grace, inventory, retired: [].into() };
+        let config =
+            Config { options, planned_grace, inventory, retired: [].into(), has_new_addresses: false };
         let daemon = Daemon::start(config, Some(disk.clone()), files.contents.clone(), stamp(now, skew));
         let tasks = BTreeMap::from([((now, 0), Pending::Connect)]);
         Self {

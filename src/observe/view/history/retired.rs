@@ -1,7 +1,8 @@
 //! Forgets the meta groups that are gone for good, which would otherwise page as lost sites for a week.
 //!
 //! A group is *retired* if the operator lists it in `--retired`. It is *replaced* if another group has taken
-//! its place in a cluster, or if the watcher has restarted on a system that has none of its saved servers.
+//! its place in a cluster, or if the operator has given the watcher the addresses of another system. Another
+//! system at the same addresses replaces nothing, because it may have taken over an address during an outage.
 
 use std::collections::BTreeSet;
 
@@ -17,6 +18,8 @@ pub(super) struct Retirements {
     /// The groups in `--retired`, and when this watcher started.
     listed: BTreeSet<Name>,
     started: Option<Stamp>,
+    /// Whether this watcher has none of the addresses with which it last ran.
+    has_new_addresses: bool,
     /// The listed groups for which we have logged that they respond.
     warned: BTreeSet<Name>,
     /// The restored groups, until the next replies show whether they are part of this system.
@@ -45,13 +48,18 @@ impl History {
         (self.retirements.listed, self.retirements.started) = (groups, Some(started));
     }
 
+    /// Allows the saved groups to be forgotten if the servers at the watcher's new addresses are all unknown.
+    pub(crate) fn expect_replacement(&mut self) {
+        self.retirements.has_new_addresses = true;
+    }
+
     /// Whether a group is listed as retired and has been forgotten.
     pub(crate) fn is_retired(&self, key: &Name) -> bool {
         self.retirements.listed.contains(key) && self.group(key).is_none()
     }
 
-    /// Discards the restored groups if a meta group responds, but none of their servers does. If the new
-    /// servers are in the cluster of a saved group, discards only that group.
+    /// If a meta group responds, but no server of the restored groups does, discards the groups that it replaces.
+    /// If the new servers are in the cluster of a saved group, that is the only one.
     pub(in crate::observe::view) fn discard_replaced_groups(&mut self, epoch: &EpochData) {
         self.retirements.newly_replaced.clear();
         if epoch.replies.is_empty() || self.retirements.unverified.is_empty() {
@@ -70,6 +78,9 @@ impl History {
             let sites: Vec<_> = saved.extract_if(.., |group| !has_new_servers(group)).collect();
             // A new server without a leader is assigned to its domain's only group, which must not be a site.
             saved.retain(|group| sites.iter().all(|site| site.domain != group.domain));
+        } else {
+            let Retirements { has_new_addresses, listed, replaced, .. } = &self.retirements;
+            saved.retain(|it| *has_new_addresses || listed.contains(&it.key) || replaced.contains(&it.key));
         }
         for SavedGroup { key, .. } in saved {
             if self.group(&key).is_none_or(|group| group.first_heard.is_none()) {

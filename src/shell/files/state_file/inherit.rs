@@ -27,12 +27,20 @@ struct SavedServers {
 
 impl StateLocation {
     /// If the default state file doesn't exist, adopts the file of a stopped watcher that had the same system
-    /// name but a different list of servers.
-    pub(crate) fn inherit(&self, config: &ConnectConfig, prefix: &str, system: &str) {
+    /// name but a different list of servers, and returns that list.
+    pub(crate) fn inherit(&self, config: &ConnectConfig, prefix: &str, system: &str) -> Option<Vec<String>> {
         self.adopt_newest(config, |path, servers, saved: &ReplicatedState| {
             saved.system.as_deref() == Some(system)
                 && has_stem(path, &file_stem(servers, config, prefix, &[]))
-        });
+        })
+    }
+
+    /// Returns the `--server` addresses with which this state file was last used.
+    pub(crate) fn given_servers(&self) -> Option<Vec<String>> {
+        match self {
+            Self::Nowhere => None,
+            Self::IfPossible(path) | Self::In(path) => given_servers(path),
+        }
     }
 
     /// Like [`Self::inherit`], for a forwarder. The previous forwarder must have had at least one of the same
@@ -70,14 +78,14 @@ impl StateLocation {
     }
 
     /// Moves the newest matching state file to this location. `is_ours` is called for each unlocked file,
-    /// with the servers for which it was written.
+    /// with the servers for which it was written. Returns those of the file that was moved.
     fn adopt_newest<T: Persistent>(
         &self,
         config: &ConnectConfig,
         is_ours: impl Fn(&Path, &[String], &T) -> bool,
-    ) {
-        let Self::IfPossible(own) = self else { return };
-        let Some(_own_lock) = lock(own).filter(|_| own.symlink_metadata().is_err()) else { return };
+    ) -> Option<Vec<String>> {
+        let Self::IfPossible(own) = self else { return None };
+        let _own_lock = lock(own).filter(|_| own.symlink_metadata().is_err())?;
         let dir = own.parent().and_then(|dir| fs::read_dir(dir).ok());
         let mut others: Vec<_> = dir.into_iter().flatten().flatten().map(|entry| entry.path()).collect();
         others.retain(|other| other.extension() == own.extension());
@@ -85,7 +93,8 @@ impl StateLocation {
         for other in others.iter().rev() {
             let Some(_lock) = lock(other) else { continue };
             let Ok(Some(saved)) = read::<T>(other) else { continue };
-            if !is_ours(other, &given_servers(other).unwrap_or_else(|| urls(config)), &saved) {
+            let servers = given_servers(other).unwrap_or_else(|| urls(config));
+            if !is_ours(other, &servers, &saved) {
                 continue;
             }
             let (from, to) = (other.display(), own.display());
@@ -93,8 +102,9 @@ impl StateLocation {
                 Ok(()) => tracing::info!("the state file {from} was renamed to {to}"),
                 Err(error) => tracing::warn!("cannot move the state file {from} to {to}: {}", reason(&error)),
             }
-            return;
+            return Some(servers);
         }
+        None
     }
 }
 

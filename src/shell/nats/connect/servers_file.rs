@@ -20,6 +20,7 @@ use super::servers::LEARNED_MAX;
 use crate::base::stamp::{Stamp, between, parse_wall_ns};
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};
 use crate::shell::clock::Clock;
+use crate::shell::disk;
 use crate::shell::nats::config::{ConnectConfig, ConnectionRole, reason};
 use crate::shell::text_file::in_background;
 
@@ -60,7 +61,8 @@ impl ServersFile {
     pub(super) async fn open(config: &ConnectConfig, credentials: &CredentialSource) -> Option<Self> {
         let path = path_of(config.state_file.as_deref()?, config.role);
         let given = urls(&config.servers);
-        let remembered = match in_background(read, &path).await {
+        let content = timeout(disk::OPEN_TIMEOUT, in_background(read, &path)).await;
+        let remembered = match content.unwrap_or_else(|_| Err(io::Error::other(disk::NOT_RESPONDING))) {
             Ok(content) => content
                 .usable(&given, &credentials.checksum().await, Clock::new().now())
                 .map_err(str::to_owned),
