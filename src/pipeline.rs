@@ -238,7 +238,9 @@ impl Pipeline {
         waiting: impl DoubleEndedIterator<Item = &'a Outgoing>,
     ) -> ReplicatedState {
         let mut state = ReplicatedState::new(&self.alert_table, waiting, &self.settings.prefix);
-        state.alerts.iter_mut().for_each(|alert| alert.save_loss(&self.history.stores));
+        for alert in &mut state.alerts {
+            alert.save_loss(&self.history.stores, self.keeper.inventories());
+        }
         state.alerts.extend_from_slice(&self.unknown_alerts);
         ReplicatedState {
             system: self.system.id().map(str::to_owned),
@@ -270,7 +272,7 @@ impl Pipeline {
     pub fn adopt(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
         self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
         let invalid = self.learn_system(&state, true, now);
-        state.alerts.iter().for_each(|alert| alert.restore_loss(&mut self.history.stores, now));
+        self.restore_losses(&state.alerts, now);
         let restored = state.read(&self.settings.prefix, now);
         self.history.remember(alerted_groups(&restored.alerts), now);
         restored.alerts.iter().for_each(|alert| alert.restore_cluster(&mut self.history));
@@ -278,6 +280,14 @@ impl Pipeline {
         self.history
             .forget_resolved_groups(&self.alert_table.active().map(|it| &it.identity.group).collect());
         (restored.waiting, self.count_rejected(restored.refused + invalid))
+    }
+
+    fn restore_losses(&mut self, alerts: &[SavedAlert], now: Stamp) {
+        for alert in alerts {
+            alert.restore_loss(&mut self.history.stores, now);
+            let (group, losses) = alert.losses();
+            self.keeper.inherit_losses(group, losses);
+        }
     }
 
     /// Records the system IDs from a replicated state, and returns how many are invalid. If `replaces` is
@@ -305,7 +315,7 @@ impl Pipeline {
         self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
         let is_unnamed = self.system.id().is_none();
         let invalid = self.learn_system(&state, is_unnamed, now);
-        state.alerts.iter().for_each(|alert| alert.restore_loss(&mut self.history.stores, now));
+        self.restore_losses(&state.alerts, now);
         let mut restored = state.read(&self.settings.prefix, now);
         self.history.remember(alerted_groups(&restored.alerts), now);
         restored.alerts.iter().for_each(|alert| alert.restore_cluster(&mut self.history));
@@ -502,7 +512,8 @@ impl Pipeline {
         let groups = keys.into_iter().filter_map(|key| view.group(key));
         let impacts =
             groups.map(|group| (group.key.clone(), self.alert_table.impact(group, findings))).collect();
-        let context = EventContext { view, findings, impacts, system, monitor, prefix, now };
+        let context =
+            EventContext { history: &self.history, view, findings, impacts, system, monitor, prefix, now };
         let event = |transition: &Transition| {
             let check_result =
                 transition.finding.and_then(|at| Some(self.check_results.of(findings.get(at)?)));

@@ -12,6 +12,7 @@
 
 mod attribution;
 mod caught_up;
+mod escalation;
 mod flapping;
 mod life;
 mod limits;
@@ -182,6 +183,8 @@ pub struct Alert {
     /// Identifies the last restart, removal or similar change ([`check::CheckResult::occurrence`]). A
     /// different value triggers an `updated` event.
     last_change: Option<u64>,
+    /// The largest [`check::CheckResult::outage`] that has paged since the alert was opened or reopened.
+    paged_outage: Option<u64>,
     attribution: attribution::AnnouncedAttribution,
     quorum_relation: QuorumRelation,
     /// Whether the alert is resolved, but its last event reported that the peer's replicas had not caught up.

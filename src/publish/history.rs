@@ -185,7 +185,12 @@ impl IncidentLog {
     ) -> Result<HistoryReply, InvalidTime> {
         let since = query.since.as_deref().map_or(Ok(i64::MIN), |since| since_ns(since, now))?;
         let mut wanted = self.worst_first();
-        wanted.retain(|record| record.lasted_until(since) && !(query.events && record.events.is_empty()));
+        // A subscriber that has missed events needs the resolution of every alert.
+        let is_shown = |record: &IncidentRecord| match query.events {
+            true => !record.events.is_empty(),
+            false => !record.was_only_unreachable(),
+        };
+        wanted.retain(|record| record.lasted_until(since) && is_shown(record));
         let (mut incidents, mut bytes) = (Vec::new(), ENVELOPE_BYTES);
         for record in &wanted {
             let mut record = record.published();

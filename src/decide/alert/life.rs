@@ -68,6 +68,7 @@ impl Alert {
             last_event_at: now,
             announced_causes: Vec::new(),
             last_change: None,
+            paged_outage: None,
             attribution: AnnouncedAttribution::default(),
             quorum_relation: QuorumRelation::Unpaged,
             awaits_replicas: false,
@@ -193,7 +194,8 @@ impl Alert {
     fn fire(&mut self, result: &CheckResult, now: Stamp) -> Option<Reason> {
         let again = self.has_happened_again(result);
         let is_outdated = self.attribution.is_outdated_by(result, now);
-        let trigger = self.trigger(result, again, is_outdated);
+        let escalated = self.escalate(result, now).then_some(EventTrigger::Confirmed);
+        let trigger = escalated.or_else(|| self.trigger(result, again, is_outdated));
         if !self.is_open() {
             self.reopen(result, now);
         }
@@ -262,7 +264,7 @@ impl Alert {
 
 /// Returns an incident ID of 22 letters and digits. Two watchers that saw the same start time compute the
 /// same ID.
-fn incident_id(identity: &Identity, since: Stamp) -> String {
+pub(super) fn incident_id(identity: &Identity, since: Stamp) -> String {
     let mut hash = Sha256::new();
     hash.update(identity.check);
     hash.update([0]);

@@ -12,6 +12,7 @@ use crate::base::stamp::Stamp;
 use crate::decide::check::attribution::Attribution;
 use crate::decide::check::{self, CauseKind, Grounds, Severity, Verdict};
 use crate::decide::diagnosis::{DIAGNOSES_MAX, Diagnosis};
+use crate::observe::inventory::{Inventories, MessageLoss};
 use crate::observe::view::Stores;
 
 /// An alert keeps at most this many IDs of duplicate incidents, which other watchers opened for the same
@@ -20,6 +21,8 @@ const MERGED_MAX: usize = 8;
 /// The highest sequence number that a restored alert may have. No real incident reaches it: that would take
 /// almost 9,000 events a second for 1,000 years.
 const SAVED_SEQ_MAX: u64 = 1 << 48;
+/// How many losses a META_109 alert carries. They are few, because every event waits for the alerts to be replicated.
+const LOSSES_MAX: usize = 8;
 /// The longest valid incident ID.
 const INCIDENT_MAX: usize = 64;
 /// How long an alert of a check that this version doesn't know is kept for newer watchers: one day after its
@@ -72,6 +75,13 @@ pub struct SavedAlert {
     /// detect that the messages are back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lost_bytes: Option<u64>,
+    /// For META_109: the latest losses. A watcher that was active at the same time has an inventory without them,
+    /// and would resolve the alert at once.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    losses: Vec<MessageLoss>,
+    /// For META_107: the largest outage that has paged (`Alert::paged_outage`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    paged_outage: Option<u64>,
     /// The ID of the lost-quorum incident whose page covers this alert.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     quorum_incident: Option<String>,
@@ -137,6 +147,8 @@ impl SavedAlert {
             asked: alert.followed_up.iter().copied().collect(),
             told_of: alert.announced_causes.clone(),
             lost_bytes: None,
+            losses: Vec::new(),
+            paged_outage: alert.paged_outage,
             quorum_incident: alert.quorum_incident().map(str::to_owned),
             awaits_replicas: alert.awaits_replicas,
             has_paged_before: alert.has_paged_before,
@@ -149,12 +161,19 @@ impl SavedAlert {
         self.check == code::META_105 && self.state != State::Resolved
     }
 
-    /// If this is an open META_105 alert (streams lost), copies the size of the lost data from `stores` into
-    /// it.
-    pub(crate) fn save_loss(&mut self, stores: &Stores) {
+    /// If this is an open alert about lost data, copies what is known about the loss into it.
+    pub(crate) fn save_loss(&mut self, stores: &Stores, inventories: &Inventories) {
         if self.is_about_lost_streams() {
             self.lost_bytes = stores.loss(&self.group).and_then(|loss| loss.bytes);
+        } else if self.check == code::META_109 && self.state != State::Resolved {
+            let losses = inventories.get(&self.group).map_or(&[][..], |inventory| &inventory.losses);
+            self.losses = losses[losses.len().saturating_sub(LOSSES_MAX)..].to_vec();
         }
+    }
+
+    /// Returns the alert's group, and the losses that keep a META_109 alert open.
+    pub(crate) fn losses(&self) -> (&Name, &[MessageLoss]) {
+        (&self.group, &self.losses[..self.losses.len().min(LOSSES_MAX)])
     }
 
     /// If this is an open META_105 alert (streams lost), restores the time and size of the data loss into
@@ -230,6 +249,7 @@ impl SavedAlert {
             last_event_at: at(self.told_ns),
             announced_causes: self.told_of,
             last_change: None,
+            paged_outage: self.paged_outage,
             attribution: AnnouncedAttribution::new(self.attribution.filter(Attribution::is_within_bounds)),
             quorum_relation: QuorumRelation::Unpaged,
             awaits_replicas: self.awaits_replicas && self.state == State::Resolved,
@@ -308,6 +328,8 @@ impl Alert {
             (other.fired, other.worst) = (fired, worst);
             let has_paged_before = self.has_paged_before || other.has_paged_before;
             (self.has_paged_before, other.has_paged_before) = (has_paged_before, has_paged_before);
+            let paged_outage = self.paged_outage.max(other.paged_outage);
+            (self.paged_outage, other.paged_outage) = (paged_outage, paged_outage);
             // Restart the flapping timer, because the other side of the partition may have had no quorum
             // while this side was healthy.
             (self.healthy_since, other.healthy_since) = (None, None);
@@ -340,7 +362,7 @@ impl Alert {
         }
     }
 
-    fn record_merged(&mut self, id: String) {
+    pub(super) fn record_merged(&mut self, id: String) {
         if id != self.incident && self.merged.len() < MERGED_MAX && !self.merged.contains(&id) {
             self.merged.push(id);
             // The newly merged incident still needs a resolution, so this alert's next resolution must get a

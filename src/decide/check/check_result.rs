@@ -30,6 +30,8 @@ pub(crate) struct CheckResult {
     /// Distinguishes successive restarts, removals or phases of a stop that have the same cause. A new value
     /// triggers an `updated` event.
     pub(crate) occurrence: Option<u64>,
+    /// For META_107: the number of unavailable streams, counted once for each server that cannot write them.
+    pub(crate) outage: Option<u64>,
     /// The peers that are responsible for a group-level fault, if any.
     pub(crate) due_to: Vec<PeerId>,
     /// The pairs of clusters between which a gateway is missing.
@@ -105,6 +107,7 @@ impl From<Finding> for CheckResult {
             attribution: None,
             is_impact_local: false,
             occurrence: None,
+            outage: None,
             due_to: Vec::new(),
             missing_gateways: Vec::new(),
             stop: None,

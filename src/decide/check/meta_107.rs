@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::level::{fault, without_data};
 use super::{Check, CheckResult, Context, Finding, ProbableCause, Severity, Subject, Verdict, peers_of};
-use crate::base::code::META_001;
+use crate::base::code::{META_001, META_107};
 use crate::base::name::{PeerId, join_some, shortened};
 use crate::base::stamp::Stamp;
 use crate::decide::asset_text::{describe_asset_counts, describe_condition, some_names};
@@ -22,7 +22,7 @@ const NAMED_MAX: usize = 5;
 const WRITE_ERROR_AFTER: Duration = Duration::from_secs(5);
 
 pub(super) const CHECK: Check = Check {
-    code: "META_107",
+    code: META_107,
     title: "NATS Streams Without Leader or Replica",
     category: "Health",
     severity: Severity::Warning,
@@ -143,6 +143,15 @@ impl<'a> GroupInventory<'a> {
         (is_down || self.cannot_write(placement).any(has_error)) && placement.totals().0 > 0
     }
 
+    /// Returns these streams' share of [`CheckResult::outage`]. The servers count too, because the first write error
+    /// can make a stream unavailable while it elects a leader, and the second for good. Streams on an offline peer
+    /// are left to that peer's page.
+    fn outage(&self, placement: &Placement) -> u64 {
+        let is_down = self.availability(placement) == Availability::Unavailable
+            && placement.members.is_subset(&self.serving);
+        if is_down { placement.totals().0 * self.cannot_write(placement).count().max(1) as u64 } else { 0 }
+    }
+
     /// Whether it is certain that no stream has a critical fault. A peer that could not write
     /// must be back online first.
     fn rules_out_critical(&self) -> bool {
@@ -244,6 +253,7 @@ impl<'a> GroupInventory<'a> {
         // short-lived consumers don't trigger updates.
         result.occurrence =
             Some(u64::from(due_to.is_empty()).rotate_left(63) ^ unavailable.0.rotate_left(28) ^ degraded.0);
+        result.outage = Some(broken.iter().map(|it| self.outage(it)).sum());
         if !due_to.is_empty() {
             let has_error = first.iter().any(|(.., it)| !it.condition.errors.is_empty());
             let cause = self.brief_cause(&due_to, has_error);

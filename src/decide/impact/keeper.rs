@@ -13,8 +13,8 @@ use crate::decide::alert::AlertTable;
 use crate::decide::check::{self, Finding, Verdict};
 use crate::observe::asset_snapshot::TargetServer;
 use crate::observe::inventory::{
-    Inventories, Inventory, InventoryRefresh, RecurringTask, RefreshResult, TaskHealth, TotalLoss,
-    is_too_large,
+    Inventories, Inventory, InventoryRefresh, LOSS_SHOWN, MessageLoss, RecurringTask, RefreshResult,
+    TaskHealth, TotalLoss, is_too_large,
 };
 use crate::observe::view::{Answer, ClusterView, GroupView};
 
@@ -70,6 +70,7 @@ impl InventoryOptions {
 pub(crate) struct InventoryKeeper {
     pub(crate) options: InventoryOptions,
     inventories: Inventories,
+    inherited_losses: BTreeMap<Name, Vec<MessageLoss>>,
     reports: AssetReports,
     schedules: BTreeMap<Name, RefreshSchedule>,
     /// Whether the inventories have changed enough to be saved and sent to the other watchers.
@@ -117,16 +118,46 @@ impl InventoryKeeper {
             return;
         }
         self.inventories = inventories;
+        self.add_inherited_losses();
         self.schedules.clear();
         self.task_health = TaskHealth::default();
         for Inventory { taken_ns, hosts, continuity, .. } in self.inventories.values_mut() {
-            // If the adopted inventory isn't recent, mark the entries of the peers that were online then as
-            // outdated. Those peers may have been assigned new replicas since.
-            let unwatched = !self.options.is_recent(*taken_ns, now.wall_ns());
-            for host in hosts.values_mut().filter(|host| unwatched && host.listed_ns == *taken_ns) {
-                (host.outdated, host.run, *continuity) = (true, None, Default::default());
+            if self.options.is_recent(*taken_ns, now.wall_ns()) {
+                continue;
+            }
+            // The peers that were online then may have been assigned new replicas since.
+            for host in hosts.values_mut().filter(|host| host.listed_ns == *taken_ns) {
+                (host.outdated, host.run) = (true, None);
+            }
+            // An outage also makes an inventory old, but hides no deletion from the watcher that saw it begin.
+            if !continuity.has_ended() {
+                *continuity = Default::default();
             }
         }
+    }
+
+    /// Records the losses behind another watcher's META_109 alert. Our inventory lacks them if that watcher was
+    /// active at the same time as this one, or was lost before it had sent its inventory.
+    pub(crate) fn inherit_losses(&mut self, group: &Name, losses: &[MessageLoss]) {
+        if !losses.is_empty() {
+            self.inherited_losses.insert(group.clone(), losses.to_vec());
+            self.add_inherited_losses();
+        }
+    }
+
+    /// Call this whenever an inventory has been replaced.
+    fn add_inherited_losses(&mut self) {
+        self.inherited_losses.retain(|group, losses| {
+            let Some(inventory) = self.inventories.get_mut(group) else { return true };
+            losses.retain(|loss| between(loss.found_ns, inventory.taken_ns) < LOSS_SHOWN);
+            for loss in losses.iter() {
+                if let Err(place) = inventory.losses.binary_search_by_key(&loss.found_ns, |it| it.found_ns) {
+                    inventory.losses.insert(place, loss.clone());
+                    self.changed = true;
+                }
+            }
+            !losses.is_empty()
+        });
     }
 
     /// Returns the total loss that a refresh has found in this group, once.
@@ -140,17 +171,20 @@ impl InventoryKeeper {
     pub(crate) fn forget(&mut self, groups: &[Name]) {
         for key in groups {
             self.changed |= self.inventories.remove(key).is_some();
+            self.inherited_losses.remove(key);
         }
     }
 
     /// Marks the inventory entries that this epoch shows to be outdated, and recomputes which streams and
     /// consumers are affected.
     pub(crate) fn follow(&mut self, view: &ClusterView, findings: &[Finding], alerts: &AlertTable) {
+        let count = self.inventories.len();
         self.inventories.retain(|key, _| !view.superseded.contains(key) && !is_too_large(view));
+        // After a restart, another group can get the name of a retired one, and must not find its streams missing.
+        self.changed |= self.inventories.len() < count;
         for (key, inventory) in &mut self.inventories {
             let now_ns = view.epoch.closed.wall_ns();
             self.changed |= view.group(key).is_some_and(|group| inventory.continuity.follow(group, now_ns));
-            let is_recent = self.options.is_recent(inventory.taken_ns, now_ns);
             for finding in check::peers_of(check::of_group(findings, key)) {
                 let Some(peer) = finding.peer.and_then(|id| view.group(key)?.peer(id)) else { continue };
                 let Some(host) = inventory.hosts.get_mut(&peer.id) else { continue };
@@ -158,9 +192,8 @@ impl InventoryKeeper {
                     (Verdict::Fault, Answer::Member) => drop(self.cut_off.insert((key.clone(), peer.id))),
                     // A server that disables JetStream can lose its meta log at once. A reload may bring it
                     // back with the same ID before it counts as offline (measured on 2.15.4). A watcher that
-                    // starts after that reload can only learn of it from the saved inventory. Sharing an
-                    // inventory that isn't recent would make the standbys forget what they have watched.
-                    (_, Answer::Disabled) => self.changed |= host.run.take().is_some() && is_recent,
+                    // starts after that reload can only learn of it from the saved inventory.
+                    (_, Answer::Disabled) => self.changed |= host.run.take().is_some(),
                     (Verdict::Fault, _) => host.run = None,
                     // The streams that the peer listed while it was cut off from the leader are outdated, so
                     // list them again.
@@ -249,7 +282,9 @@ impl InventoryKeeper {
         inventory.total_loss = inventory.total_loss.or_else(|| self.inventories.get(&group)?.total_loss);
         self.inventories.insert(group, inventory);
         self.changed = true;
-        schedule.failures
+        let failures = schedule.failures;
+        self.add_inherited_losses();
+        failures
     }
 }
 

@@ -54,7 +54,7 @@ pub(super) enum Hosting {
 }
 
 /// The streams that one inventory refresh found to have lost messages.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MessageLoss {
     pub(crate) found_ns: i64,
     pub(crate) streams: u64,
@@ -63,7 +63,7 @@ pub(crate) struct MessageLoss {
     pub(crate) runs: BTreeSet<Name>,
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LostStream {
     /// The display name, as `ACCOUNT/STREAM`.
     pub(crate) label: String,

@@ -154,7 +154,7 @@
     return [...one.advice, ...runbook].map(step);
   };
   const about = one => el('div', { class: 'soft small' }, age(one.since, 'open for '), ` · ${one.check}`,
-    status.counts.groups > 1 && ` · group ${one.group}`, one.flaps > 0 && ` · ${one.flaps + 1} outages in a row`,
+    status.counts.groups > 1 && ` · group ${one.group}`, one.flaps > 0 && ` · fired ${one.flaps + 1} times in a row`,
     ` · incident ${one.incident}`);
   const isCritical = one => one.state === 'firing' && one.severity === 'critical';
   // The title of the page names the worst incident, so its card begins with what to do.

@@ -21,10 +21,14 @@ use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, CauseKind, Check, CheckResult, Finding, Impact};
 use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, carries_impact};
-use crate::observe::view::{self, Answer, ClusterView, EpochFacts, GroupView, Opinion, PeerView, Route};
+use crate::observe::view::{
+    self, Answer, ClusterView, EpochFacts, GroupView, History, Opinion, PeerView, Route,
+};
 
 /// The inputs that are shared by all events built from one poll (epoch).
 pub struct EventContext<'a> {
+    /// What is remembered about the servers.
+    pub history: &'a History,
     /// The merged view of all meta groups.
     pub view: &'a ClusterView,
     /// The check results for `view`.
@@ -77,6 +81,12 @@ pub(crate) fn build(
     details.possible_impact = possible_impact(alert, reported, assets.get(&group.key));
     details.quorum_incident = alert.quorum_incident().map(str::to_owned);
     details.well_since = alert.settled_since().map(|since| since.to_string());
+    let is_same_process = |peer: &PeerView| {
+        peer.answer == Answer::Member
+            && context.history.run_first_heard(&group.domain, peer.id) <= Some(alert.since)
+    };
+    details.kept_running =
+        is_resolved && details.quorum_incident.is_some() && peer.is_some_and(is_same_process);
     details.rule = result.and_then(|result| result.rule).map(str::to_owned);
     let cause = reported.and_then(CheckResult::topic);
     details.explain = (!is_resolved).then(|| explain_command(check.code, cause.as_deref()));

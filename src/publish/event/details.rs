@@ -56,6 +56,10 @@ pub struct Details {
     /// its fault returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub well_since: Option<String>,
+    /// Whether the peer's server process outlived the lost quorum that its alert was part of, so that it may only
+    /// have been unreachable from the watcher. Present only in such a peer's resolution.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub kept_running: bool,
 }
 
 impl Details {

@@ -44,11 +44,13 @@ pub(crate) struct IncidentRecord {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) merged: BTreeSet<String>,
 
-    // These four fields come from the incident's last event.
+    // These five fields come from the incident's last event.
     pub(crate) seq: u64,
     pub(crate) updated: String,
     pub(crate) state: State,
     pub(crate) reason: String,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    kept_running: bool,
 
     #[serde(flatten)]
     pub(crate) worst: Description,
@@ -158,7 +160,7 @@ impl IncidentRecord {
         let json = serde_json::to_value(outgoing.document()).unwrap_or_default();
         // Ignore the impact in a `resolved` event: if any streams are still affected, another fault is the
         // cause.
-        let Details { impact, recovered_at, well_since, .. } = outgoing.details();
+        let Details { impact, recovered_at, well_since, kept_running, .. } = outgoing.details();
         let impact = impact.filter(|_| state != State::Resolved);
         let word = |value: &Value| value.as_str().map(str::to_owned);
         let ended = (state == State::Resolved)
@@ -210,6 +212,7 @@ impl IncidentRecord {
             updated: event.timestamp.clone(),
             state,
             reason: word(&json["reason"]).unwrap_or_default(),
+            kept_running,
             worst,
             causes: causes.unwrap_or_default(),
             impact: impact.map(|impact| AssetImpact { worst: Vec::new(), ..impact }),
@@ -250,6 +253,7 @@ impl IncidentRecord {
             updated: now.to_string(),
             state,
             reason: "reminder".to_owned(),
+            kept_running: false,
             worst: Description {
                 described_by: 0,
                 chosen_at: None,
@@ -326,7 +330,21 @@ impl IncidentRecord {
     /// Returns the number of outages, which is a lower bound if the oldest were dropped.
     pub(crate) fn outages(&self) -> u64 {
         let further = self.periods.windows(2).filter(|pair| pair[0].flap == pair[1].flap).count();
-        u64::from(self.flaps) + 1 + further as u64
+        // When META_107 pages again, it counts a flap although the fault has lasted.
+        let repeated_pages = if self.check == code::META_107 { self.merged.len() as u64 } else { 0 };
+        u64::from(self.flaps).saturating_sub(repeated_pages) + 1 + further as u64
+    }
+
+    /// Whether nothing shows that the peer had an outage of its own. A watcher on the minority side of a partition
+    /// raises such an alert for every healthy server, and the incident of its lost quorum names them all.
+    pub(super) fn was_only_unreachable(&self) -> bool {
+        self.kept_running && self.outages() == 1
+    }
+
+    /// Whether this is a later incident of the same alert as `other`.
+    pub(crate) fn overtakes(&self, other: &Self) -> bool {
+        (&self.check, &self.group, &self.peer) == (&other.check, &other.group, &other.peer)
+            && self.since > other.since
     }
 
     pub(crate) fn is_open(&self) -> bool {

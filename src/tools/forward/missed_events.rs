@@ -82,7 +82,7 @@ impl Forward {
             if record.lasted_until(since) || self.open_incidents.contains_key(&record.incident) {
                 lines.extend(self.replay(record, now));
             } else if known.is_none() {
-                self.record_earlier_page(record, now);
+                self.record_earlier_page(record, reply, now);
             }
         }
         lines.extend(self.send_due_resolutions(None, now));
@@ -91,7 +91,7 @@ impl Forward {
 
     /// Remembers a page that resolved before this forwarder first started. A previous forwarder may have lost
     /// its state and left the page open at the receivers.
-    fn record_earlier_page(&mut self, record: &IncidentRecord, now: Stamp) {
+    fn record_earlier_page(&mut self, record: &IncidentRecord, reply: &HistoryReply, now: Stamp) {
         let Some(raw) = record.events.values().next_back() else { return };
         let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
         let resolution =
@@ -101,7 +101,14 @@ impl Forward {
             // Resolve the alert as a page of its own. Another forwarder may have paged for it, even if the
             // watchers' history shows it only as a symptom of a lost quorum.
             resolution.identity.quorum_incident = None;
-            self.systems.entry(&resolution.system).orphans.record_resolution(resolution);
+            if reply.incidents.iter().any(|later| later.overtakes(record)) {
+                // Alertmanager would announce "s1 is back" under the labels of the later incident. PagerDuty gets no
+                // text, and has a key for each incident. Those of a lost quorum share one, so they wait for the last.
+                let receivers = self.receivers.iter_mut().filter(|_| !resolution.identity.is_quorum());
+                receivers.for_each(|receiver| receiver.enqueue_precaution(&resolution, now));
+            } else {
+                self.systems.entry(&resolution.system).orphans.record_resolution(resolution);
+            }
         }
     }
 

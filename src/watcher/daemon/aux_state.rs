@@ -56,16 +56,28 @@ impl Daemon {
     /// `aux_state`. It will be written to its file and, if this watcher is active, sent to the other
     /// watchers.
     pub(super) fn keep_aux_state(&mut self, aux_state: AuxState, document: &impl Serialize) {
+        if let Some(content) = self.encode(aux_state, document) {
+            self.coordinator.keep_aux_state(aux_state, content);
+        }
+    }
+
+    /// Like [`Self::keep_aux_state`], but only writes the file.
+    pub(super) fn save_aux_state(&mut self, aux_state: AuxState, document: &impl Serialize) {
+        if let Some(content) = self.encode(aux_state, document) {
+            self.coordinator.aux_states().refresh(aux_state, content);
+        }
+    }
+
+    fn encode(&mut self, aux_state: AuxState, document: &impl Serialize) -> Option<Arc<RawValue>> {
         let why = match serde_json::value::to_raw_value(document) {
-            Ok(content) if content.get().len() <= AUX_STATE_BYTES_MAX => {
-                return self.coordinator.keep_aux_state(aux_state, content.into());
-            }
+            Ok(content) if content.get().len() <= AUX_STATE_BYTES_MAX => return Some(content.into()),
             Ok(content) => {
                 format!("{} bytes exceeds the limit of {AUX_STATE_BYTES_MAX}", content.get().len())
             }
             Err(error) => error.to_string(),
         };
         self.lines.push(Line::warn(format!("cannot save or share the {}: {why}", aux_state.name())));
+        None
     }
 
     /// Parses the inventory, incident history or restart records, if a new copy has been loaded from disk or

@@ -30,6 +30,9 @@ impl Daemon {
         if must_save {
             self.is_inventory_unsaved = false;
             self.keep_aux_state(AuxState::Inventory, &inventories);
+        } else {
+            // No watcher is active while all servers are down, and this one may restart before they return.
+            self.save_aux_state(AuxState::Inventory, &inventories);
         }
         Some(inventories)
     }

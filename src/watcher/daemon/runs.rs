@@ -78,8 +78,6 @@ impl Daemon {
 
     fn confirm_runs(&mut self, runs: &SavedRuns, now: Stamp) {
         self.kept_runs.confirmed = Some(now);
-        if let Ok(content) = serde_json::value::to_raw_value(runs) {
-            self.coordinator.aux_states().refresh(AuxState::Runs, content.into());
-        }
+        self.save_aux_state(AuxState::Runs, runs);
     }
 }

@@ -478,3 +478,45 @@ proptest::proptest! {
         proptest::prop_assert_eq!(after.term, before.term);
     }
 }
+
+/// Returns a watcher that restarts with a state that was begun at `origin_ns`.
+fn restarted(origin_ns: Option<i64>) -> Election {
+    let state =
+        ReplicatedState { version: Some(version(1, 5, "old")), origin_ns, ..ReplicatedState::default() };
+    Election::new(WatcherIdentity::new("b".into(), "b".into(), 1), INTERVAL, state, at(0))
+}
+
+/// Lets `watcher` hear an active watcher in term 7 for 3 seconds, whose state was begun at `origin_ns`.
+fn role_beside(watcher: &mut Election, origin_ns: Option<i64>, from: i64) -> Role {
+    for millis in (from..from + 3_000).step_by(500) {
+        watcher.receive(PeerMessage { origin_ns, ..active_message("a", 7) }, at(millis));
+        pass(watcher, millis, millis + 450);
+    }
+    watcher.role()
+}
+
+#[test]
+fn watcher_with_state_takes_over_only_from_recent_newcomers() {
+    let hours_ago = |hours: i64| Some(at(-hours * 3_600_000).wall_ns());
+    for (own, theirs, role) in [
+        (hours_ago(100), hours_ago(1), Role::Active),
+        (None, hours_ago(1), Role::Active),
+        (hours_ago(100), hours_ago(25), Role::Reserve),
+        (hours_ago(1), hours_ago(1), Role::Reserve),
+        (hours_ago(1), hours_ago(2), Role::Reserve),
+        (hours_ago(1), None, Role::Reserve),
+    ] {
+        let mut watcher = restarted(own);
+        assert_eq!(role_beside(&mut watcher, theirs, 0), role, "{own:?}, {theirs:?}");
+        assert_eq!(watcher.version().unwrap().term, if role == Role::Active { 8 } else { 1 });
+    }
+    assert_eq!(role_beside(&mut election("new", 1), hours_ago(1), 0), Role::Reserve);
+}
+
+#[test]
+fn active_watcher_with_state_outbids_newcomers_once() {
+    let mut watcher = restarted(Some(0));
+    assert_eq!(pass(&mut watcher, 0, 2_000), Role::Active);
+    assert_eq!(role_beside(&mut watcher, Some(at(0).wall_ns()), 2_000), Role::Active);
+    assert_eq!((watcher.version().unwrap().term, watcher.to_be_saved().origin_ns), (8, Some(0)));
+}

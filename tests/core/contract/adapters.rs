@@ -23,7 +23,8 @@ fn run_public_stages(table: &mut AlertTable, step: &Step, settings: &Settings) -
     let transitions = table.step(findings, now, &settings.life, shown, about);
     let impacts = check::impacts(view, findings, view.groups.iter().map(|group| &group.key));
     let (monitor, prefix) = (&settings.monitor, &settings.prefix);
-    let context = EventContext { view, findings, impacts, system: None, monitor, prefix, now };
+    let history = &Default::default();
+    let context = EventContext { history, view, findings, impacts, system: None, monitor, prefix, now };
     transitions.iter().filter_map(|transition| event::alert_event(transition, &context)).collect()
 }
 

@@ -66,21 +66,21 @@ impl ProcessContinuity {
         }
     }
 
-    /// Records which tracked processes responded in this epoch. Returns whether a server's stream count has
-    /// dropped, in which case the inventory should be saved.
+    /// Records which tracked processes responded in this epoch. Returns whether the inventory should be saved,
+    /// because a server's stream count has dropped, or because all processes have gone silent or one has returned.
     pub(crate) fn follow(&mut self, group: &GroupView, now_ns: i64) -> bool {
         let answering = |peer: PeerId, run: &ServerProcess| {
             group.peer(peer).filter(|it| it.answer == Answer::Member && it.server_id == run.id)
         };
-        self.has_ended = self.processes.iter().all(|(peer, run)| answering(*peer, run).is_none());
-        if self.has_ended {
-            return false;
+        let has_ended = self.processes.iter().all(|(peer, run)| answering(*peer, run).is_none());
+        let mut has_changed = std::mem::replace(&mut self.has_ended, has_ended) != has_ended;
+        if has_ended {
+            return has_changed && !self.processes.is_empty();
         }
         self.seen_ns = now_ns;
         if self.processes.iter().all(|(peer, run)| answering(*peer, run).is_some()) {
             self.stored = Some(StoreUsage::of_group(group));
         }
-        let mut has_dropped = false;
         for (peer, run) in &mut self.processes {
             let Some(peer) = answering(*peer, run) else {
                 run.was_away |= group.led && !group.quorum_gone();
@@ -88,10 +88,15 @@ impl ProcessContinuity {
             };
             let fewer =
                 TargetServer::totals_of(peer).map_or(0, |(streams, _)| run.streams.saturating_sub(streams));
-            has_dropped |= fewer > run.given_up;
+            has_changed |= fewer > run.given_up;
             (run.given_up, run.was_away) = (run.given_up.max(fewer), false);
         }
-        has_dropped
+        has_changed
+    }
+
+    /// Whether none of the tracked processes responded when they were last polled.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended
     }
 
     /// Whether all servers restarted together: every tracked process is gone, and none appears in `snapshot`.

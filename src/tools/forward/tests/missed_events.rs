@@ -152,3 +152,38 @@ fn alert_missed_by_forwarder_is_skipped_if_it_resolves_soon() {
         harness.assert_nobody_is_paged();
     }
 }
+
+#[test]
+fn first_start_resolves_an_overtaken_page_only_at_pagerduty() {
+    for (later_peer, expected) in [(None, vec!["removed"]), (Some("s2"), vec!["back", "removed"])] {
+        let mut harness = Harness::new(&BOTH);
+        harness.forward.set_audience(0, ReceiverAudience::Pager);
+        let mut log = IncidentLog::default();
+        for (second, incident) in [(1, "back"), (2, "removed")] {
+            let mut event = AlertEvent {
+                since: wall(second),
+                timestamp: wall(second),
+                summary: incident.into(),
+                ..event(incident, 2, State::Resolved)
+            };
+            if let Some((peer, name)) = event.peer.as_mut().zip(later_peer).filter(|_| incident == "removed")
+            {
+                (peer.id, peer.name) = (name.into(), Some(name.into()));
+            }
+            log.record(&Outgoing { subject: String::new(), headers: Vec::new(), event });
+        }
+        harness.now = 5;
+        let reply = log.reply_to(&harness.forward.query(at(5)), 1 << 20, Some("sys"), at(5)).unwrap();
+        harness.forward.catch_up(&reply, at(5));
+        harness.forward.heartbeat(&Heartbeat { calm: true, ..heartbeat(5, "ok", &[]) }, at(5));
+        harness.run(30, &[], |_| OK);
+        let is_sent_to = |receiver: usize, incident: &&str| {
+            harness.posts.iter().any(|(_, post)| {
+                post.receiver == receiver && post.body.contains(&format!(r#""summary":"{incident}""#))
+            })
+        };
+        let sent_to =
+            |receiver| Vec::from_iter(["back", "removed"].into_iter().filter(|it| is_sent_to(receiver, it)));
+        assert_eq!((sent_to(0), sent_to(1)), (vec!["back", "removed"], expected));
+    }
+}

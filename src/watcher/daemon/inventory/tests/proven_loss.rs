@@ -178,3 +178,26 @@ fn empty_store_blocks_other_sole_copies_until_a_restart_keeps_its_streams() {
     // A power failure costs only the latest messages, which says nothing about the volumes.
     assert_eq!(after_the_page(900).ok_to_stop(&stop(2)).0, Safety::Safe);
 }
+
+/// The other watcher was on the far side of a partition, and the stream has passed its old sequence since.
+#[test]
+fn loss_stays_open_for_ten_minutes_on_a_watcher_that_did_not_see_it() {
+    for was_active in [true, false] {
+        let [mut witness, mut other] = [(); 2].map(|()| watching_files("2.15.4", &SINGLES));
+        witness.cluster.restarts.push(3);
+        empty(&mut witness.cluster);
+        assert_eq!(severities_of("META_109", &witness.run(100)), ["firing critical"]);
+        other.cluster.now = witness.cluster.now;
+        let (state, now) = (witness.pipeline.replicated_state([].iter()), other.cluster.now);
+        if was_active {
+            other.pipeline.merge(state, now);
+        } else {
+            let outdated = other.pipeline.keeper().inventories().clone();
+            other.pipeline.adopt(state, now);
+            other.pipeline.keeper().adopt(outdated, now);
+        }
+        assert_eq!(severities_of("META_109", &other.run(490)), [""; 0]);
+        assert!(other.impact().text().contains("APP/ON3"));
+        assert_eq!(severities_of("META_109", &other.run(30)), ["resolved critical"]);
+    }
+}

@@ -176,7 +176,25 @@ fn run_with_standby(active: &mut Watcher, standby: &mut Watcher, seconds: usize)
     }
 }
 
-/// A standby that adopts an inventory of more than two intervals ago forgets which servers it has watched.
+/// Only a watcher that saw the outage begin knows that nobody deleted the streams while its inventory grew old.
+#[test]
+fn old_inventory_proves_a_total_loss_only_if_the_outage_was_seen() {
+    for (polls_in_outage, expected) in [(1, &PAGE[..]), (0, &[])] {
+        let mut watcher = Watcher::new(healthy_cluster("2.15.4"));
+        watcher.run(3);
+        watcher.pipeline.keeper().take_changed();
+        watcher.cluster.dead = [1, 2, 3].into();
+        watcher.run(polls_in_outage);
+        assert_eq!(watcher.pipeline.keeper().take_changed(), polls_in_outage > 0);
+        watcher.cluster.now = watcher.cluster.now.plus(Duration::from_secs(660));
+        watcher.cluster.dead.clear();
+        watcher.cluster.restarts.extend([1, 2, 3]);
+        empty_stores(&mut watcher.cluster, &["A"]);
+        assert_eq!(pages(&watcher.successor().run(45)), expected);
+    }
+}
+
+/// The active watcher shares an inventory that is more than two intervals old.
 #[test]
 fn standby_pages_for_total_loss_after_long_outage_and_boot_without_jetstream() {
     for outage in [5, 25] {

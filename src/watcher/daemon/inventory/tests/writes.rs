@@ -256,3 +256,72 @@ fn write_error_resolves_only_if_its_server_is_online() {
     watcher.cluster.restarts.push(3);
     assert_eq!(resolutions(watcher.run(10)), 1);
 }
+
+/// Returns the incident of each event that opens a page.
+fn new_pages(events: &[Value]) -> Vec<&Value> {
+    let pages = events
+        .iter()
+        .filter(|it| it["check"] == "META_107" && it["seq"] == 1 && it["severity"] == "critical");
+    pages.map(|it| &it["incident"]).collect()
+}
+
+#[test]
+fn stream_that_becomes_unavailable_pages_again_but_not_when_it_flaps() {
+    for has_takeover in [false, true] {
+        let mut watcher = healthy_watcher();
+        watcher.errors = vec![(2, "R3", NO_SPACE)];
+        let first = watcher.run(40);
+        if has_takeover {
+            watcher = watcher.successor();
+        }
+        watcher.errors = vec![(2, "R3", NO_SPACE), (3, "R3", UNHEALTHY)];
+        let second = watcher.run(40);
+        assert_eq!((new_pages(&first).len(), new_pages(&second).len()), (1, 1), "{second:#?}");
+        let page = second.iter().find(|it| it["seq"] == 1).unwrap();
+        assert_eq!((&page["merged"], &page["flaps"]), (&json!(new_pages(&first)), &json!(1)));
+        assert!(page["summary"].as_str().unwrap().contains("APP/R3 unavailable"), "{page:#}");
+
+        for (errors, word) in [(1, "degraded"), (2, "unavailable")].repeat(2) {
+            watcher.errors = [(2, "R3", NO_SPACE), (3, "R3", UNHEALTHY)][..errors].to_vec();
+            let events = watcher.run(90);
+            assert!(headlines(&events).last().unwrap().contains(word), "{events:#?}");
+            assert_eq!(new_pages(&events).len(), 0);
+        }
+    }
+}
+
+/// The first error is on the stream's leader, and is seen before another replica has taken over.
+#[test]
+fn second_write_error_pages_although_the_first_made_the_stream_unavailable() {
+    let mut watcher = healthy_watcher();
+    watcher.errors = vec![(1, "R3", NO_SPACE)];
+    assert!(headlines(&watcher.run(40))[0].contains("APP/R3 unavailable"));
+    watcher.errors.push((2, "R3", NO_SPACE));
+    assert_eq!(new_pages(&watcher.run(100)).len(), 1);
+}
+
+#[test]
+fn streams_that_stop_in_quick_succession_page_again_only_once() {
+    let streams = ["A", "B", "C", "D"];
+    let mut watcher = Watcher::new(FakeCluster::new(3, &streams.map(|stream| (stream, &[3_u8][..]))));
+    let mut events = watcher.run(3);
+    for stream in streams {
+        watcher.errors.push((3, stream, NO_SPACE));
+        events.extend(watcher.run(30));
+    }
+    assert_eq!(new_pages(&events).len(), 1);
+    assert_eq!(new_pages(&watcher.run(200)).len(), 1);
+}
+
+#[test]
+fn crash_beside_a_write_error_pages_only_for_the_crash() {
+    let mut watcher = healthy_watcher();
+    watcher.errors = vec![(2, "R3", NO_SPACE)];
+    watcher.run(40);
+    watcher.cluster.dead.insert(3);
+    let events = watcher.run(100);
+    assert_eq!(
+        (severities_of("META_001", &events)[0].as_str(), new_pages(&events).len()),
+        ("firing critical", 0)
+    );
+}

@@ -1,0 +1,37 @@
+//! Pages again when an outage grows behind an open page.
+//!
+//! A write error pages although its streams keep their quorum. Once that page is acknowledged, an update would wake
+//! nobody when a second error takes those streams down, so the alert continues as a new incident.
+
+use std::time::Duration;
+
+use super::Alert;
+use super::life::incident_id;
+use crate::base::stamp::Stamp;
+use crate::decide::check::{CheckResult, Severity};
+
+/// Once an outage has paged, a larger one pages only when the alert has had no event for this long. A full disk stops
+/// its streams one by one, as each is written to.
+const QUIET_MIN: Duration = Duration::from_secs(60);
+
+impl Alert {
+    /// Starts a new incident if the outage is larger than any that has paged, so that a flapping stream pages once.
+    /// Returns whether it did.
+    pub(super) fn escalate(&mut self, result: &CheckResult, now: Stamp) -> bool {
+        let Some(outage) = result.outage else { return false };
+        let has_paged = self.is_open() && self.severity() == Severity::Critical;
+        let Some(paged) = self.paged_outage.filter(|_| has_paged) else {
+            self.paged_outage = Some(outage);
+            return false;
+        };
+        if outage <= paged || (paged > 0 && now.since(self.last_event_at) < QUIET_MIN) {
+            return false;
+        }
+        let earlier = std::mem::replace(&mut self.incident, incident_id(&self.identity, now));
+        self.record_merged(earlier);
+        // Alertmanager knows no incidents, and tells the two pages apart by their `flaps` label.
+        (self.sequence, self.flaps, self.paged_outage) = (0, self.flaps.saturating_add(1), Some(outage));
+        self.announced_causes.clear();
+        true
+    }
+}
