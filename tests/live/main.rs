@@ -25,6 +25,7 @@ mod image;
 mod life;
 mod listen;
 mod losses;
+mod lost_pages;
 mod nsc;
 mod outputs;
 mod own_server;
