@@ -46,10 +46,11 @@ services:
       METAWATCH_LISTEN: 0.0.0.0:7778
       # Requests to the published port come from outside the container, so the status page must accept other hosts.
       METAWATCH_LISTEN_HOST: localhost
-      # Without a state file or other watchers, a generated ID would change when the servers restart, and the
-      # forwarders would report missing heartbeats for the old one.
+      # The name of this NATS system in notifications.
       METAWATCH_SYSTEM: demo
     ports: ["127.0.0.1:7778:7778"]
+    # Keeps the open incidents and the list of streams, so that you are paged if the streams are lost while it is down.
+    volumes: [state:/state]
 
   forward: &forward
     <<: *metawatch
@@ -94,3 +95,6 @@ services:
           nc -l -p 5001 -e sh -c 'timeout 1 cat >/tmp/page; printf "HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n"'
           tail -n 1 /tmp/page
         done
+
+volumes:
+  state: {}
