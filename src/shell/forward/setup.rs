@@ -96,7 +96,9 @@ fn template(path: &Path, is_json: bool) -> Result<Arc<BodyTemplate>, Failure> {
     let read = File::open(path).and_then(|file| file.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
     let template = match (read, str::from_utf8(&bytes)) {
         (Err(error), _) => Err(format!("it cannot be read: {}", reason(&error))),
-        (Ok(length), _) if length > BYTES_MAX => Err(format!("it has more than {BYTES_MAX} bytes")),
+        (Ok(length), _) if length > BYTES_MAX => {
+            Err(format!("it has more than {BYTES_MAX} bytes, which is the limit"))
+        }
         (_, Err(error)) => Err(format!("byte {} is not UTF-8", error.valid_up_to() + 1)),
         (_, Ok(source)) => BodyTemplate::new(source, is_json),
     };

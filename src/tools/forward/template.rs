@@ -1,6 +1,10 @@
 //! A template for the body of a webhook.
 
-use minijinja::{AutoEscape, Environment, Error, Output, State, UndefinedBehavior, Value};
+mod sized_filters;
+
+use std::io::Cursor;
+
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, Output, State, UndefinedBehavior, Value};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
@@ -10,8 +14,15 @@ use crate::base::code;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 
-/// The largest template and the largest body, in bytes.
-pub(crate) const BYTES_MAX: usize = 256 << 10;
+/// The largest template, in bytes. It also limits the length of an expression, which MiniJinja doesn't.
+pub(crate) const BYTES_MAX: usize = 32 << 10;
+/// The stack that compiling a template needs for each of its bytes. MiniJinja recurses for each operator in a chain
+/// such as `a + b + c` or `--a`, which its own recursion limit doesn't cover (2.24).
+const STACK_PER_BYTE: usize = 4 << 10;
+/// The stack that compiling a template needs for nested brackets and blocks, which MiniJinja limits.
+const STACK_MIN: usize = 8 << 20;
+/// The largest body, in bytes.
+const BODY_BYTES_MAX: usize = 256 << 10;
 /// How many instructions a template may run for one body.
 const FUEL: u64 = 100_000;
 const NAME: &str = "body";
@@ -27,17 +38,14 @@ impl BodyTemplate {
     /// Compiles a template, and validates it by rendering sample notifications. An error gives the location
     /// but doesn't quote the template, which may contain a secret.
     pub(crate) fn new(source: &str, is_json: bool) -> Result<Self, String> {
-        let source = source.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-        let mut environment = Environment::new();
-        environment.set_fuel(Some(FUEL));
-        environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
-        if is_json {
-            environment.set_auto_escape_callback(|_| AutoEscape::Json);
-            environment.set_formatter(write_inside_string);
-        }
-        environment.add_template_owned(NAME, source).map_err(|error| describe_error(&error))?;
-        let mut template = Self { environment, is_json };
-        template.check_names()?;
+        let template = std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().stack_size(STACK_MIN + source.len() * STACK_PER_BYTE);
+            let compiling = thread.spawn_scoped(scope, || Self::compile(source, is_json));
+            let compiled = compiling.map_err(|error| format!("it cannot be compiled: {error}"))?.join();
+            compiled.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        });
+        // Render the samples on the ordinary stack, which is all that a real notification will have.
+        let mut template = template?;
         let mut is_empty = true;
         for (kind, document) in samples() {
             let body = template.render(&Message::of(&document));
@@ -48,6 +56,22 @@ impl BodyTemplate {
         }
         // After validation, tolerate undefined fields, so that an event without some field still pages.
         template.environment.set_undefined_behavior(UndefinedBehavior::Chainable);
+        Ok(template)
+    }
+
+    fn compile(source: &str, is_json: bool) -> Result<Self, String> {
+        let source = source.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let mut environment = Environment::new();
+        environment.set_fuel(Some(FUEL));
+        environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
+        sized_filters::add_to(&mut environment);
+        if is_json {
+            environment.set_auto_escape_callback(|_| AutoEscape::Json);
+            environment.set_formatter(write_inside_string);
+        }
+        environment.add_template_owned(NAME, source).map_err(|error| describe_error(&error))?;
+        let template = Self { environment, is_json };
+        template.check_names()?;
         Ok(template)
     }
 
@@ -69,14 +93,14 @@ impl BodyTemplate {
     /// Returns the body; `None` if the template writes nothing for this message.
     pub(crate) fn render(&self, message: &Message) -> Result<Option<String>, String> {
         let template = self.environment.get_template(NAME).map_err(|error| describe_error(&error))?;
-        let mut buffer = vec![0; BYTES_MAX];
+        let mut buffer = vec![0; BODY_BYTES_MAX];
         let mut room = buffer.as_mut_slice();
         let written = template.render_captured_to(message, &mut room).map(drop);
         if room.is_empty() {
-            return Err(format!("it renders more than {BYTES_MAX} bytes"));
+            return Err(format!("it renders more than {BODY_BYTES_MAX} bytes"));
         }
         written.map_err(|error| describe_error(&error))?;
-        let length = BYTES_MAX - room.len();
+        let length = BODY_BYTES_MAX - room.len();
         let body = String::from_utf8_lossy(&buffer[..length]);
         if body.trim().is_empty() {
             return Ok(None);
@@ -95,10 +119,27 @@ fn write_inside_string(out: &mut Output<'_>, _: &State<'_, '_>, value: &Value) -
         Some(text) if value.is_safe() => return Ok(out.write_str(text)?),
         Some(text) => text.to_owned(),
         None if value.is_undefined() => return Ok(()),
-        None => serde_json::to_string(value).unwrap_or_default(),
+        None => bounded_json(value)?,
     };
     let quoted = serde_json::Value::from(text).to_string();
     Ok(out.write_str(&quoted[1..quoted.len() - 1])?)
+}
+
+/// Serializes a value, but no further than the limit of a body, because a list such as `[0] * n` is generated while
+/// it is written.
+fn bounded_json(value: &Value) -> Result<String, Error> {
+    let mut buffer = Cursor::new(vec![0; BODY_BYTES_MAX].into_boxed_slice());
+    match serde_json::to_writer(&mut buffer, value) {
+        Ok(()) => {
+            let length = usize::try_from(buffer.position()).unwrap_or_default();
+            Ok(String::from_utf8_lossy(&buffer.get_ref()[..length]).into_owned())
+        }
+        Err(error) if error.is_io() => Err(Error::new(
+            ErrorKind::InvalidOperation,
+            format!("the value has more than {BODY_BYTES_MAX} bytes"),
+        )),
+        Err(_) => Ok(String::new()),
+    }
 }
 
 fn describe_error(error: &Error) -> String {
@@ -163,6 +204,36 @@ mod tests {
         let plain = BodyTemplate::new("{% if state == 'firing' %}{{ summary }}{% endif %}", false).unwrap();
         assert_eq!(plain.render(&message), Ok(Some(r#"a","b\"#.to_owned())));
         assert_eq!(plain.render(&Message::of(r#"{"state":"resolved"}"#)), Ok(None));
+    }
+
+    #[test]
+    fn widths_and_counts_are_limited() {
+        for (expression, small) in [
+            (r#""a\nb" | indent(N)"#, "a\n  b"),
+            (r#""a\nb" | indent(width=N)"#, "a\n  b"),
+            ("[1] | tojson(N)", "[\n  1\n]"),
+            ("[1] | tojson(indent=N)", "[\n  1\n]"),
+            ("[1, 2, 3] | batch(N, 99999)", "[[1, 2], [3, 99999]]"),
+            ("[1, 2, 3] | slice(N)", "[[1, 2], [3]]"),
+            (r#""99999%%99999 %-Ns99999" | format("a")"#, "99999%99999 a 99999"),
+            (r#""%(a99999).Nf" | format({"a99999": 1.0})"#, "1.00"),
+        ] {
+            let with =
+                |size| BodyTemplate::new(&format!("{{{{ {} }}}}", expression.replace('N', size)), false);
+            assert_eq!(with("2").unwrap().render(&Message::of("{}")), Ok(Some(small.to_owned())));
+            assert!(with("10000").is_ok(), "{expression}");
+            assert!(with("10001").unwrap_err().contains("limit of 10000"), "{expression}");
+        }
+    }
+
+    #[test]
+    fn longest_expressions_do_not_overflow_the_stack() {
+        for (start, unit, end) in
+            [("1", "+1", ""), ("", "-", "1"), ("1", "|e", ""), ("", "1 if id else ", "1")]
+        {
+            let source = format!("{{{{ {start}{}{end} }}}}", unit.repeat((BYTES_MAX - 7) / unit.len()));
+            BodyTemplate::new(&source, true).expect(unit);
+        }
     }
 
     #[test]
