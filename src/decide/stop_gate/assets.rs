@@ -76,14 +76,17 @@ impl AssetDecision {
         let (mut uncounted, mut new_streams, mut gaps) = (BTreeSet::new(), 0, KnownGaps::default());
         let mut cannot_write: BTreeSet<PeerId> =
             stopping.iter().copied().filter(|peer| snapshots.cannot_write(*peer).is_some()).collect();
-        let is_among = |key: &_, names: &[String]| names.iter().any(|text| snapshots.is_named(key, text));
+        let [ignored, accepted] = [&stop.ignore, &stop.accept_difference].map(BTreeSet::from_iter);
+        let is_among = |key: &_, names: &BTreeSet<&String>| {
+            !names.is_empty() && snapshots.names_of(key).iter().any(|name| names.contains(name))
+        };
         let stopped: BTreeMap<_, _> = stopped_streams(snapshots, group, &stopping).collect();
         for asset in snapshots.assets() {
             cannot_write.extend(asset.members(ReplicaState::cannot_write));
             gaps.add(&asset, &snapshots.later);
-            let accepts_difference = is_among(asset.key, &stop.accept_difference);
+            let accepts_difference = is_among(asset.key, &accepted);
             let remaining = RemainingReplicas::of(&asset, evidence, stop, &stopping, accepts_difference);
-            let is_ignored = is_among(asset.key, &stop.ignore);
+            let is_ignored = is_among(asset.key, &ignored);
             let counts = remaining.is_touched && !is_ignored;
             new_streams += u64::from(counts && asset.change == Some(Change::Created));
             let list = remaining.list(stop).filter(|_| !stopped.contains_key(asset.key));
@@ -99,7 +102,7 @@ impl AssetDecision {
             }
         }
         for (key, stream) in stopped {
-            DecisionList::Blocking.of(&mut decision, is_among(&key, &stop.ignore)).push(stream);
+            DecisionList::Blocking.of(&mut decision, is_among(&key, &ignored)).push(stream);
         }
         decision
             .notes

@@ -1,5 +1,6 @@
 //! The evidence that `ok-to-stop` has collected, and how the decision is derived from it.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::assets::AssetDecision;
@@ -93,14 +94,8 @@ impl GateEvidence {
             .extend(late.map(|group| format!("meta group {} responded too late to be checked", group.key)));
         let snapshots: Vec<&GroupSnapshots> =
             groups.iter().filter_map(|group| self.snapshots.get(&group.key)).collect();
-        let is_unmatched = |text: &&String| {
-            snapshots.iter().all(|snapshots| snapshots.is_complete() && !snapshots.has(text))
-        };
-        for (flag, names) in [("--ignore", &stop.ignore), ("--accept-difference", &stop.accept_difference)] {
-            let unmatched = names.iter().filter(is_unmatched);
-            decision
-                .notes
-                .extend(unmatched.map(|text| format!("{flag} {} matches no stream", printable(text))));
+        if snapshots.iter().all(|snapshots| snapshots.is_complete()) {
+            decision.notes.extend(unmatched_names(stop, &snapshots));
         }
         decision
     }
@@ -351,4 +346,22 @@ impl GroupStop<'_> {
         }
         spots
     }
+}
+
+/// Returns the notes about names in the request that match no stream.
+fn unmatched_names(stop: &StopRequest, snapshots: &[&GroupSnapshots]) -> Vec<String> {
+    /// Further names are only counted, so that the response of the NATS service fits in `max_payload`.
+    const NAMED_MAX: usize = 20;
+    let known: LazyCell<BTreeSet<String>, _> =
+        LazyCell::new(|| snapshots.iter().flat_map(|it| it.names()).collect());
+    let mut notes = Vec::new();
+    for (flag, names) in [("--ignore", &stop.ignore), ("--accept-difference", &stop.accept_difference)] {
+        let mut unmatched = names.iter().filter(|text| !known.contains(*text));
+        let named = unmatched.by_ref().take(NAMED_MAX);
+        notes.extend(named.map(|text| format!("{flag} {} matches no stream", printable(text))));
+        if let more @ 1.. = unmatched.count() {
+            notes.push(format!("{flag} matches no stream for {more} more of its names"));
+        }
+    }
+    notes
 }

@@ -133,22 +133,22 @@ impl GroupSnapshots {
         missing.take(EXPLAINED_MAX).collect()
     }
 
-    /// Whether `ACCOUNT` or `ACCOUNT/STREAM` matches this asset.
-    pub(super) fn is_named(&self, key: &AssetKey, text: &str) -> bool {
+    /// Returns the texts of the form `ACCOUNT` and `ACCOUNT/STREAM` that match this asset.
+    pub(super) fn names_of(&self, key: &AssetKey) -> Vec<String> {
         let remembered = self.inventory.iter().map(|inventory| &*inventory.accounts);
         let name = [&self.earlier.accounts, &self.later.accounts]
             .into_iter()
             .chain(remembered)
             .find_map(|it| it.get(&key.account));
         let accounts = [&*key.account].into_iter().chain(name.map(String::as_str));
-        let mut rests = accounts.filter_map(|account| text.strip_prefix(account));
-        rests.any(|rest| rest.is_empty() || rest.strip_prefix('/') == Some(&key.stream))
+        accounts.flat_map(|account| [account.to_owned(), format!("{account}/{}", key.stream)]).collect()
     }
 
-    /// Whether `ACCOUNT` or `ACCOUNT/STREAM` matches any asset.
-    pub(super) fn has(&self, text: &str) -> bool {
+    /// Returns the texts of the form `ACCOUNT` and `ACCOUNT/STREAM` that match any asset.
+    pub(super) fn names(&self) -> impl Iterator<Item = String> {
         let placements = self.inventory.iter().flat_map(|inventory| inventory.placements.iter());
-        self.earlier.assets.keys().chain(self.later.assets.keys()).any(|key| self.is_named(key, text))
-            || placements.flat_map(|it| it.stream_keys()).any(|key| self.is_named(&key, text))
+        let listed = self.earlier.assets.keys().chain(self.later.assets.keys());
+        let remembered = placements.flat_map(|it| it.stream_keys()).flat_map(|key| self.names_of(&key));
+        listed.flat_map(|key| self.names_of(key)).chain(remembered)
     }
 }

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use serde::Serialize;
 use serde::de::IgnoredAny;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::base::stamp::millis;
@@ -49,8 +49,12 @@ const WAITING_MAX: usize = 64;
 /// The capacity of the outgoing queue: one response for every request that can be waiting, and as many
 /// errors.
 const RESPONSES_MAX: usize = 8 * WAITING_MAX;
-/// The largest body of a request, in bytes.
-const BODY_MAX: usize = 1_024;
+/// The largest body of a request, in bytes. This is the servers' default `max_payload`, and has room for 10,000
+/// names of 100 bytes in `ignore`.
+const BODY_MAX: usize = 1 << 20;
+/// The total size of the waiting requests, in KiB. Excess requests get a 429 error. Sizes are rounded down, so that
+/// large requests can't crowd out the usual small ones.
+const WAITING_KIB_MAX: usize = 4 * (BODY_MAX >> 10);
 /// The maximum number of alerts listed in one reply. Any others are only counted.
 const ALERTS_MAX: usize = 1_000;
 
@@ -86,7 +90,7 @@ impl EndpointKind {
             Self::View | Self::Alerts | Self::Check | Self::History => {
                 is_valid_body(body).then_some(None).ok_or_else(|| ServiceError {
                     code: 400,
-                    why: "a request must be empty or a small JSON object".into(),
+                    why: "a request must be empty or a JSON object".into(),
                 })
             }
         }
@@ -121,6 +125,8 @@ const ENDPOINTS: [(&str, EndpointKind); 6] = [
 pub struct Request {
     kind: EndpointKind,
     body: Bytes,
+    /// The body's share of [`WAITING_KIB_MAX`].
+    room: Option<OwnedSemaphorePermit>,
     pending: PendingRequest,
     /// The maximum size of the reply in bytes, which is the server's `max_payload`.
     limit: usize,
@@ -344,6 +350,7 @@ impl Requests {
         // The task that sends replies is detached, so that queued replies still go out after the service is
         // dropped. It ends after the last one.
         tokio::spawn(micro::deliver(policy.clone(), self.clock, outgoing));
+        let room = Arc::new(Semaphore::new(WAITING_KIB_MAX));
         let task_of = |(name, kind)| EndpointTask {
             kind,
             endpoint: Arc::new(Endpoint::new(name, prefix)),
@@ -352,6 +359,7 @@ impl Requests {
             request_sender: self.request_sender.clone(),
             rounds: self.rounds.clone(),
             responses: responses.clone(),
+            room: room.clone(),
         };
         let is_offered = |(_, kind): &(_, EndpointKind)| {
             self.rounds.is_some() || !matches!(kind, EndpointKind::Impact | EndpointKind::OkToStop)
@@ -433,10 +441,10 @@ pub(super) fn is_allowed_reply_subject(reply: &str, own: &str) -> bool {
     !reply.starts_with('$') && !reply.starts_with(own)
 }
 
-/// Whether a request body is empty or a small JSON object. Some clients send `{}` where others send nothing.
+/// Whether a request body is empty or a JSON object. Some clients send `{}` where others send nothing.
 fn is_valid_body(body: &[u8]) -> bool {
     let is_object = || serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(body).is_ok();
-    body.len() <= BODY_MAX && (body.trim_ascii().is_empty() || is_object())
+    body.trim_ascii().is_empty() || is_object()
 }
 
 /// Receives the requests of one endpoint.
@@ -448,6 +456,8 @@ struct EndpointTask {
     request_sender: mpsc::Sender<Request>,
     rounds: Option<RequestQueue>,
     responses: mpsc::Sender<Response>,
+    /// What remains of [`WAITING_KIB_MAX`], for all endpoints together.
+    room: Arc<Semaphore>,
 }
 
 const STANDS_BY: &str = "this watcher is a standby; try again";
@@ -460,15 +470,17 @@ impl EndpointTask {
             let span =
                 tracing::debug_span!("request", subject = self.endpoint.subject, reply = reply.as_str());
             let (endpoint, received_at) = (self.endpoint.clone(), self.clock.now());
-            let incoming = Request {
+            let mut incoming = Request {
                 kind: self.kind,
-                body: message.payload.slice(..message.payload.len().min(BODY_MAX)),
+                body: message.payload,
+                room: None,
                 pending: PendingRequest { reply, endpoint, received_at, span },
                 limit: self.policy.client.server_info().max_payload,
                 responses: self.responses.clone(),
                 error_counts: self.policy.error_counts.clone(),
             };
-            match (self.kind.parse(&message.payload), &self.rounds) {
+            let parsed = incoming.reserve(&self.room).and_then(|()| self.kind.parse(&incoming.body));
+            match (parsed, &self.rounds) {
                 (Err(malformed), _) => incoming.respond(Err(malformed)),
                 (Ok(Some(query)), Some(rounds)) => rounds.push(query, incoming),
                 (Ok(_), _) => {
@@ -477,11 +489,24 @@ impl EndpointTask {
                     }
                 }
             }
+            // Parsing a large request takes milliseconds, so a burst of them would otherwise delay a poll.
+            tokio::task::yield_now().await;
         }
     }
 }
 
 impl Request {
+    /// Checks the size of the body, and reserves room for it until the request is answered.
+    fn reserve(&mut self, room: &Arc<Semaphore>) -> Result<(), ServiceError> {
+        let size = self.body.len();
+        let Some(kib) = u32::try_from(size >> 10).ok().filter(|_| size <= BODY_MAX) else {
+            let why = format!("the request is {size} bytes, but the limit is {BODY_MAX}");
+            return Err(ServiceError { code: 400, why });
+        };
+        self.room = room.clone().try_acquire_many_owned(kib).ok();
+        self.room.as_ref().map(drop).ok_or_else(|| ServiceError { code: 429, why: BUSY.into() })
+    }
+
     fn respond(self, response: Result<Bytes, ServiceError>) {
         let response = response.and_then(|body| match body.len() {
             size if size > self.limit => {

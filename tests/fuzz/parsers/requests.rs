@@ -104,15 +104,17 @@ impl Outage {
             span: tracing::Span::none(),
         };
         let error_counts = Arc::default();
-        let request = Request {
+        let mut request = Request {
             kind,
             body: body.to_vec().into(),
+            room: None,
             pending,
             limit: MAX_PAYLOAD,
             responses,
             error_counts,
         };
-        match kind.parse(body) {
+        let room = Arc::new(Semaphore::new(WAITING_KIB_MAX));
+        match request.reserve(&room).and_then(|()| kind.parse(body)) {
             Ok(None) => self.serve(&mut requests, request),
             Ok(Some(query)) => request.respond(self.answer(&query, body.len().is_multiple_of(2))),
             Err(error) => request.respond(Err(error)),

@@ -90,6 +90,25 @@ async fn impact_and_ok_to_stop_work_through_exports() {
 }
 
 #[tokio::test]
+async fn ok_to_stop_accepts_thousands_of_ignored_names() {
+    let cluster = crate::fixtures::three().await;
+    let app = Application(cluster.client("app").await.unwrap());
+    let host = app.request_with_retry("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await.unwrap();
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &[]).unwrap();
+    watch.expect_status(Status::Ok).await;
+    let client = cluster.admin().await.unwrap();
+    let mut body = json!({"servers": [host["cluster"]["leader"]], "strict": true});
+    let is_blocked = |response: &Value| names(&response["blocking"]).contains("LOGS");
+    let refusal = until(&client, "metawatch.ok-to-stop", body.clone(), is_blocked).await;
+    let logs = format!("{}/LOGS", refusal["blocking"][0]["account"].as_str().unwrap());
+    body["ignore"] = (0..10_000).map(|number| format!("APP/{number:096}")).chain([logs]).collect();
+    let response = until(&client, "metawatch.ok-to-stop", body, |response| response["code"] == 0).await;
+    assert!(names(&response["ignored"]).contains("LOGS"), "{response:#}");
+    assert!(response["notes"].to_string().contains("no stream for 9980 more"), "{response:#}");
+}
+
+#[tokio::test]
 async fn impact_and_ok_to_stop_endpoints_return_fresh_results() {
     // Give the user `alerts` the permissions from release 0.2.0, which had no `impact` or `ok-to-stop`
     // endpoint.

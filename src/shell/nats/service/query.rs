@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::micro::ServiceError;
-use super::{BODY_MAX, service_error, to_json};
+use super::{service_error, to_json};
 use crate::base::name::shortened;
 use crate::decide::impact::{AssetFilter, AssetReports};
 use crate::decide::stop_gate::StopRequest;
@@ -59,9 +59,6 @@ impl AssetQuery {
 }
 
 fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, ServiceError> {
-    if body.len() > BODY_MAX {
-        return Err(malformed(&format!("the request has more than {BODY_MAX} bytes"), example));
-    }
     // Require an object explicitly, because serde would also deserialize the struct from an array.
     if !body.trim_ascii().starts_with(b"{") {
         return Err(malformed("the request is not a JSON object", example));
@@ -120,7 +117,6 @@ mod tests {
 
     #[test]
     fn malformed_request_error_shows_example() {
-        let long = format!(r#"{{"servers":["{}"]}}"#, "s".repeat(BODY_MAX));
         for (body, why) in [
             ("", "not a JSON object"),
             ("s2", "not a JSON object"),
@@ -131,7 +127,6 @@ mod tests {
             (r#"{"servers":["s2"],"ignore":[""]}"#, "a name is missing"),
             (r#"{"servers":["s2"],"keep-messages":true}"#, "`keep_messages`"),
             (r#"{"servers":["s2"],"next_version":"latest"}"#, "not a version"),
-            (&long, "more than 1024 bytes"),
         ] {
             let refused = AssetQuery::ok_to_stop(body.as_bytes()).expect_err("an error");
             let is_clear = refused.why.contains(why) && refused.why.ends_with(r#"send {"servers":["s2"]}"#);

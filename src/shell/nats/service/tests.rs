@@ -66,6 +66,7 @@ fn request(
     Request {
         kind,
         body: Bytes::new(),
+        room: None,
         pending,
         limit,
         responses,
@@ -101,6 +102,23 @@ fn check_endpoint_waits_for_fresh_poll() {
 }
 
 /// Excess requests are rejected without blocking, even if the connection accepts no responses.
+#[test]
+fn large_requests_share_a_size_limit() {
+    let (requests, room) = (Requests::new(Clock::new()), Arc::new(Semaphore::new(WAITING_KIB_MAX)));
+    let reserve = |size: usize| {
+        let empty = request(EndpointKind::OkToStop, usize::MAX, mpsc::channel(1).0, &requests);
+        let mut request = Request { body: vec![b' '; size].into(), ..empty };
+        request.reserve(&room).map(|()| request)
+    };
+    let refused = reserve(BODY_MAX + 1).unwrap_err();
+    assert!(refused.code == 400 && refused.why.ends_with("the limit is 1048576"), "{refused:?}");
+    let mut waiting: Vec<_> = (0..4).map(|_| reserve(BODY_MAX).unwrap()).collect();
+    assert_eq!(reserve(1_024).unwrap_err().code, 429);
+    assert!(reserve(1_023).is_ok(), "large requests must not crowd out small ones");
+    waiting.pop();
+    assert!(reserve(BODY_MAX).is_ok());
+}
+
 #[test]
 fn request_queue_is_bounded() {
     let mut requests = Requests::new(Clock::new());
