@@ -70,8 +70,8 @@ pub struct Pipeline {
     keeper: InventoryKeeper,
     /// The check results of the last epoch, for `HEALTHZ` and `RAFTZ` responses that arrive after it.
     check_results: Arc<CheckResults>,
-    /// Whether only leaders were queried, as with input from an HTTP monitoring port.
-    pub(crate) asks_only_leaders: bool,
+    /// Where the replies come from.
+    pub(crate) source: check::source::Source,
     /// For how long an announced stop is only a warning.
     pub(crate) planned_grace: Option<Duration>,
     pub(crate) gate_reports: LastGateReports,
@@ -186,7 +186,7 @@ impl Pipeline {
             cadence: Cadence::default(),
             keeper: InventoryKeeper::default(),
             check_results: Arc::default(),
-            asks_only_leaders: false,
+            source: check::source::Source::Polls,
             planned_grace: None,
             gate_reports: LastGateReports::default(),
             watcher_alerts: Vec::new(),
@@ -443,7 +443,7 @@ impl Pipeline {
         let known = KnownAlerts { announced: &announced, open: &open };
         let (rules, inventories) = (&self.settings.rules, self.keeper.inventories());
         let mut context = check::Context::new(view, rules, known, &self.history, inventories);
-        context.asks_only_leaders = self.asks_only_leaders;
+        context.source = &self.source;
         context.names_assets = self.keeper.options.names;
         context.confirmed_inventories = self.confirmed_inventories.as_ref();
         context.gate_reports = Some(&self.gate_reports);

@@ -12,6 +12,7 @@ mod meta_log;
 mod peer;
 mod probable_cause;
 mod removal;
+mod responders;
 mod store;
 mod supercluster;
 mod unsafe_version;
@@ -29,6 +30,7 @@ pub(crate) use meta_log::{may_all_be_disabled, note_without_a_group};
 pub use peer::{PeerCase, for_peer};
 pub(crate) use probable_cause::{AdviceContext, for_check_result};
 pub(crate) use removal::{keep_away, note_on_unlisted_minority, note_without_a_leader};
+pub(crate) use responders::Responders;
 
 /// One recommended step for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -39,6 +39,7 @@ mod server_008;
 mod server_017;
 mod server_019;
 mod site;
+pub(crate) mod source;
 mod supercluster;
 pub(crate) mod unreachable;
 
@@ -286,8 +287,8 @@ pub struct Context<'a> {
     /// The inventories that a CLI command collected. The command has confirmed each broken stream or consumer
     /// with a second check, so the checks need not wait for the fault to persist.
     pub(crate) confirmed_inventories: Option<&'a Inventories>,
-    /// Whether only leaders were queried, in which case a follower's silence is not evidence.
-    pub(crate) asks_only_leaders: bool,
+    /// Where the replies come from.
+    pub(crate) source: &'a source::Source,
     /// Whether findings may name accounts, streams and consumers.
     pub(crate) names_assets: bool,
     /// The latest results that `ok-to-stop --any` has reported to this watcher.
@@ -316,7 +317,7 @@ impl<'a> Context<'a> {
             history,
             inventories,
             confirmed_inventories: None,
-            asks_only_leaders: false,
+            source: &source::Source::Polls,
             names_assets: false,
             gate_reports: None,
             task_health: None,
@@ -333,7 +334,7 @@ impl<'a> Context<'a> {
         }
         keep_announced(&mut found, group, self);
         // If the followers were not queried, their silence doesn't suggest a partition.
-        if !self.asks_only_leaders {
+        if !self.source.has_only_leaders() {
             unreachable::reword(&mut found, group);
             supercluster::attribute(&mut found, group, self);
         }
@@ -381,6 +382,14 @@ pub fn position(findings: &[Finding], group: &Name, is: impl Fn(&Finding) -> boo
     let start = findings.partition_point(|finding| finding.group < *group);
     let within = of_group(findings, group).iter().position(is)?;
     Some(start + within)
+}
+
+/// Returns the finding of a check about a peer, or about the whole group. `found` has the findings of one group.
+pub(crate) fn find<'a>(found: &'a [Finding], check: &str, peer: Option<PeerId>) -> Option<&'a Finding> {
+    let is_wanted = |finding: &&Finding| finding.peer == peer && finding.check == check;
+    // The findings of META_001 come first and are ordered by peer, and most alerts of a large group are theirs.
+    let likely = found.partition_point(|it| it.check == meta_001::CHECK.code && it.peer < peer);
+    found.get(likely).filter(is_wanted).or_else(|| found.iter().find(is_wanted))
 }
 
 /// Returns the findings that show whether a peer is offline, one per peer.

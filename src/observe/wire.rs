@@ -315,6 +315,11 @@ impl Row {
     pub fn last_contact(&self) -> Option<Duration> {
         u64::try_from(self.active_ns).ok().filter(|ns| *ns > 0).map(Duration::from_nanos)
     }
+
+    /// Whether the leader has had no contact with the peer in this term, but doesn't flag it as offline.
+    pub(crate) fn is_unheard(&self) -> bool {
+        self.active_ns == 0 && !self.current && !self.offline
+    }
 }
 
 /// The announcement of a server that it is about to stop.

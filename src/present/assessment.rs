@@ -11,6 +11,7 @@
 pub(crate) mod reasons;
 mod status;
 
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ use serde::Serialize;
 
 use super::assets::AssetOverview;
 use crate::base::name::Name;
-use crate::decide::advice::{AdviceContext, Caution};
+use crate::decide::advice::{AdviceContext, Caution, Responders};
 use crate::decide::alert::{Alert, AlertTable, Identity, State};
 use crate::decide::check::{self, CheckResults, Finding, Impact, Severity, Subject, Verdict};
 use crate::decide::watcher_explanations::WatcherExplanations;
@@ -57,6 +58,9 @@ pub(super) struct GroupAssessment<'a> {
     pub(super) status: Status,
     /// The table of all alerts; `None` if no alert about this group is open, which saves the lookups.
     alerts: Option<&'a AlertTable>,
+    // Each finding needs these, and computing them reads every peer.
+    impact: OnceCell<Impact>,
+    responders: OnceCell<Responders>,
 }
 
 /// A finding, combined with the open alert for the same check and subject.
@@ -130,6 +134,8 @@ impl<'a> Assessment<'a> {
                 found,
                 status,
                 alerts: alerted.contains(&group.key).then_some(alerts),
+                impact: OnceCell::new(),
+                responders: OnceCell::new(),
             };
             GroupAssessment {
                 status: group.assessed_findings().map(|assessed| assessed.status).fold(status, Ord::max),
@@ -182,7 +188,7 @@ impl<'a> Assessment<'a> {
     pub(super) fn of_alert(&self, alert: &Alert) -> Option<(&GroupAssessment<'a>, AssessedFinding<'a>)> {
         let Identity { check, group, peer } = &alert.identity;
         let group = self.group(group)?;
-        let finding = group.found.iter().find(|finding| finding.peer == *peer && finding.check == *check)?;
+        let finding = check::find(group.found, check, *peer)?;
         Some((group, group.judge(finding)))
     }
 
@@ -226,7 +232,7 @@ impl<'a> Assessment<'a> {
         groups.flat_map(|group| group.assessed_findings().filter_map(|it| self.caution_of(group, it))).max()
     }
 
-    fn advice_context(
+    pub(super) fn advice_context(
         &self,
         group: &GroupAssessment<'a>,
         assessed: AssessedFinding<'a>,
@@ -236,6 +242,7 @@ impl<'a> Assessment<'a> {
             group: group.view,
             findings: group.found,
             impact: group.impact(),
+            responders: *group.responders.get_or_init(|| Responders::of(group.view)),
             diagnosis: assessed.alert.map_or(&[], |alert| &alert.diagnosis),
             assets: self.assets.of_group(group.view.key.as_str()),
         }
@@ -349,8 +356,10 @@ impl<'a> GroupAssessment<'a> {
     }
 
     pub(super) fn impact(&self) -> Impact {
-        self.alerts
-            .map_or_else(|| check::impact(self.view, self.found), |all| all.impact(self.view, self.found))
+        *self.impact.get_or_init(|| {
+            self.alerts
+                .map_or_else(|| check::impact(self.view, self.found), |all| all.impact(self.view, self.found))
+        })
     }
 }
 

@@ -102,10 +102,7 @@ impl CheckReport {
                 let name = assessed.finding.peer.map(|id| group.view.label_of(id));
                 (!assessed.is_about_the_group(), name.is_none(), name)
             });
-            let impact = group.impact();
-            findings.extend(
-                own.into_iter().map(|assessed| FindingReport::new(assessed, group, impact, assessment)),
-            );
+            findings.extend(own.into_iter().map(|assessed| FindingReport::new(assessed, group, assessment)));
         }
         findings.sort_by_key(|finding| Reverse(finding.status()));
         let (summary, numbers) = summary::of_system(assessment, &findings, &[]);

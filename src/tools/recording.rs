@@ -159,7 +159,7 @@ impl RecordedEpoch<'_> {
             }
         }
         if self.epoch > EPOCH_MAX {
-            return Err(format!("epoch is {}, which is too large", self.epoch));
+            return Err(format!("epoch is {}, which is too large (the limit is {EPOCH_MAX})", self.epoch));
         }
         if !self.opened.is_empty() && self.opened_ns().is_none() {
             let opened: String = printable(&self.opened).chars().take(64).collect();

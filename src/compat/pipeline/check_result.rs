@@ -130,6 +130,7 @@ pub fn explain(
     impact: Impact,
     diagnosis: &[Diagnosis],
 ) -> Option<Explained> {
-    let context = AdviceContext { view, group, findings, impact, diagnosis, assets: None };
+    let responders = crate::decide::advice::Responders::of(group);
+    let context = AdviceContext { view, group, findings, impact, responders, diagnosis, assets: None };
     event::explain_check_result(&check_result_of(finding, Some(group)), context)
 }

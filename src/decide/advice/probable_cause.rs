@@ -11,8 +11,8 @@ use super::store::{
 };
 use super::unsafe_version::upgrade_first;
 use super::{
-    Advice, GroupCase, PeerCase, for_disagreement, for_group, instruct, list, peer, raft, run, run_metawatch,
-    supercluster,
+    Advice, GroupCase, PeerCase, Responders, for_disagreement, for_group, instruct, list, peer, raft, run,
+    run_metawatch, supercluster,
 };
 use crate::base::code;
 use crate::base::name::{Name, join_some};
@@ -22,8 +22,6 @@ use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, Probab
 use crate::decide::diagnosis::Diagnosis;
 use crate::decide::impact::AssetReport;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
-use crate::observe::wire::has_rescue;
-use crate::observe::wire::version::removal_resets_consumers;
 
 /// The inputs for choosing advice, besides the check result.
 #[derive(Clone, Copy)]
@@ -33,6 +31,7 @@ pub(crate) struct AdviceContext<'a> {
     /// The findings of the epoch, or at least those about the group.
     pub(crate) findings: &'a [Finding],
     pub(crate) impact: Impact,
+    pub(crate) responders: Responders,
     pub(crate) diagnosis: &'a [Diagnosis],
     /// The group's streams and consumers, if there is an inventory.
     pub(crate) assets: Option<&'a AssetReport>,
@@ -47,16 +46,14 @@ pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContex
     if let Some(steps) = removal::for_removed_peer(check_result, context.group) {
         return steps;
     }
-    let mut versions = context.group.peers.iter().filter_map(|peer| peer.load.as_ref());
     // META_007 can report a removal without a majority before the quorum counts as lost.
-    let can_rescue =
-        check_result.check != code::META_007 && versions.all(|load| has_rescue(load.version.as_str()));
+    let can_rescue = check_result.check != code::META_007 && context.responders.can_rescue;
     let mut steps = on_any_version(check_result, context);
     steps.retain(|step| can_rescue || !step.is_rescue());
     if check_result.has_write_errors {
         steps = with_copy_step(context.group, steps);
     }
-    steps.splice(..0, upgrade_first(check_result, context.group, context.assets));
+    steps.splice(..0, upgrade_first(check_result, context));
     let is_group_down = check_result.peer.is_none() && check_result.about() == Subject::Membership;
     if let Some(warning) = removal::warning_for(check_result, context.group) {
         steps.insert(0, warning);
@@ -310,9 +307,8 @@ fn for_crash_loop() -> Vec<Advice> {
 }
 
 fn of_peer(cause: CauseKind, peer: &PeerView, context: AdviceContext<'_>) -> Vec<Advice> {
-    let AdviceContext { view, group, impact, diagnosis, assets, .. } = context;
-    let answers = |peer: &&PeerView| peer.answer == Answer::Member;
-    let member = group.peers.iter().find(answers).and_then(|peer| peer.name.as_ref()).map(Name::as_str);
+    let AdviceContext { view, group, impact, responders, diagnosis, assets, .. } = context;
+    let member = responders.any_member.and_then(|id| group.peer(id)?.name.as_ref()).map(Name::as_str);
     let others = view.answering_groups > usize::from(group.answering > 0);
     let case = PeerCase {
         name: peer.name.as_ref().map(Name::as_str),
@@ -325,11 +321,7 @@ fn of_peer(cause: CauseKind, peer: &PeerView, context: AdviceContext<'_>) -> Vec
             || group.unagreed_removal.as_ref().is_some_and(|held| held.lacks.contains(&peer.id)),
         diagnosis,
     };
-    // The version of a peer that doesn't respond is unknown, so it counts as old.
-    let may_reset_consumers =
-        group.peers.iter().filter(|other| other.id != peer.id).any(|other| {
-            other.load.as_ref().is_none_or(|load| removal_resets_consumers(load.version.as_str()))
-        });
+    let may_reset_consumers = responders.may_reset_consumers(peer.id);
     let losses = assets.map(|assets| assets.losses(peer.id));
     peer::advise(
         cause,

@@ -249,7 +249,15 @@ fn after_removal(cause: ProbableCause, minutes: Option<u64>, is_watched: bool) -
     let impact = check::impact(group, &[]);
     for_check_result(
         &result,
-        AdviceContext { view: &view, group, findings: &[], impact, diagnosis: &[], assets: None },
+        AdviceContext {
+            view: &view,
+            group,
+            findings: &[],
+            impact,
+            responders: Responders::of(group),
+            diagnosis: &[],
+            assets: None,
+        },
     )
 }
 

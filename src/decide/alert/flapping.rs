@@ -46,7 +46,7 @@ impl AlertTable {
     pub(crate) fn is_flapping(&self, finding: &Finding, group: &GroupView, history: &History) -> bool {
         let Some(alert) = self.get(&Identity::of(finding)) else { return false };
         let was_stopped = alert.announced_causes.iter().any(|(_, cause)| *cause == Some(CauseKind::Stopping));
-        let mut peers = group.peers.iter().filter(|peer| finding.peer.is_none_or(|id| id == peer.id));
+        let mut peers = group.peers_among(finding.peer).iter();
         matches!(finding.check, code::META_001 | code::META_006)
             && alert.has_paged_before
             && alert.has_own_page()

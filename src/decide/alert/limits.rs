@@ -76,10 +76,10 @@ impl GroupShares {
                 self.shares.entry(finding.group.clone()).or_insert(GroupShare::new(now)).last = now;
             }
         }
-        while self.shares.len() > GROUPS_MAX {
-            let youngest = self.shares.iter().max_by_key(|(_, share)| (share.first, share.last));
-            let Some(youngest) = youngest.map(|(name, _)| name.clone()) else { break };
-            self.shares.remove(&youngest);
+        if self.shares.len() > GROUPS_MAX {
+            let mut by_age: Vec<_> = std::mem::take(&mut self.shares).into_iter().collect();
+            by_age.sort_by_key(|(_, share)| (share.first, share.last));
+            self.shares = by_age.into_iter().take(GROUPS_MAX).collect();
         }
         self.shares.values_mut().for_each(|share| (share.alerts, share.minor) = (0, 0));
         for (identity, alert) in alerts {

@@ -92,8 +92,7 @@ impl AlertTable {
         for alert in self.alerts.values_mut().filter(|it| it.identity.check == code::META_001 && it.is_open())
         {
             let group = &alert.identity.group;
-            let finding =
-                check::of_group(findings, group).iter().find(|it| Identity::of(it) == alert.identity);
+            let finding = check::find(check::of_group(findings, group), code::META_001, alert.identity.peer);
             let is_silent =
                 finding.is_some_and(|it| it.problem.witnesses.iter().any(|it| ABSENCE.contains(it)));
             let quorum_relation = alert.next_relation(lost.get(group), is_silent, now);

@@ -3,7 +3,7 @@
 //! The leader's peer list doesn't say which cluster a peer is in. A peer's cluster is known only from its own
 //! replies or from its neighbors' routes, and is empty otherwise.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Context;
 use crate::base::name::{Name, join_some};
@@ -52,23 +52,37 @@ pub(crate) fn holds_for_all_peers(
     !cluster.is_empty() && members(group, cluster).all(holds) && members(group, cluster).count() >= PEERS_MIN
 }
 
+/// Returns the clusters for which [`holds_for_all_peers`] is true, in one pass over the peers.
+pub(super) fn where_all_peers(group: &GroupView, holds: impl Fn(&PeerView) -> bool) -> BTreeSet<&Name> {
+    let mut counts: BTreeMap<&Name, Option<usize>> = BTreeMap::new();
+    for peer in group.peers.iter().filter(|peer| peer.member && !peer.cluster.is_empty()) {
+        let count = counts.entry(&peer.cluster).or_insert(Some(0));
+        *count = count.filter(|_| holds(peer)).map(|count| count + 1);
+    }
+    counts.into_iter().filter(|(_, count)| *count >= Some(PEERS_MIN)).map(|(cluster, _)| cluster).collect()
+}
+
+/// If any server has reported on its route to the peer, then a server of that cluster is responding, even if it runs
+/// without JetStream.
+fn is_unreachable(peer: &PeerView) -> bool {
+    peer.answer == Answer::None && !peer.symptoms.answers_statsz && peer.symptoms.routes.is_empty()
+}
+
+fn any_responds(group: &GroupView) -> bool {
+    group.peers.iter().any(|peer| peer.member && peer.answer != Answer::None && !peer.cluster.is_empty())
+}
+
 /// Whether no server of this cluster responds, while a peer of another one does.
 pub(super) fn is_silent(group: &GroupView, cluster: &Name) -> bool {
-    // If any server has reported on its route to the peer, then a server of that cluster is responding, even
-    // if it runs without JetStream.
-    let is_unreachable = |peer: &PeerView| {
-        peer.answer == Answer::None && !peer.symptoms.answers_statsz && peer.symptoms.routes.is_empty()
-    };
-    let responds = |peer: &PeerView| peer.member && peer.answer != Answer::None && !peer.cluster.is_empty();
-    holds_for_all_peers(group, cluster, is_unreachable) && group.peers.iter().any(responds)
+    holds_for_all_peers(group, cluster, is_unreachable) && any_responds(group)
 }
 
 pub(crate) fn silent(group: &GroupView) -> Vec<&Name> {
-    all(group).into_iter().filter(|cluster| is_silent(group, cluster)).collect()
-}
-
-pub(super) fn was_shut_down(group: &GroupView, cluster: &Name) -> bool {
-    holds_for_all_peers(group, cluster, has_announced_stop)
+    if any_responds(group) {
+        where_all_peers(group, is_unreachable).into_iter().collect()
+    } else {
+        Vec::new()
+    }
 }
 
 pub(super) fn is_cut_off_from_leader(group: &GroupView, cluster: &Name) -> bool {
@@ -111,9 +125,4 @@ pub(crate) fn describe<'a>(clusters: impl IntoIterator<Item = &'a Name>) -> Opti
 pub(crate) fn describe_unreachable(clusters: &[Name]) -> Option<String> {
     let verb = if clusters.len() == 1 { "is" } else { "are" };
     Some(format!("{} {verb} unreachable", describe(clusters)?))
-}
-
-/// Whether the group spans several clusters, and every peer of this cluster responds.
-pub(crate) fn all_peers_respond(group: &GroupView, cluster: &Name) -> bool {
-    are_several(group) && holds_for_all_peers(group, cluster, |peer| peer.answer != Answer::None)
 }

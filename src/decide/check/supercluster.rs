@@ -14,6 +14,9 @@ use crate::base::code;
 use crate::base::name::Name;
 use crate::observe::view::{Answer, GroupView, PeerView};
 
+/// How many outages of one group are attributed in a poll. Each attribution reads every peer.
+const ATTRIBUTED_MAX: usize = 256;
+
 /// The root cause of a peer's outage, with the headline and reasons for its alert.
 struct Explanation {
     attribution: Attribution,
@@ -24,7 +27,7 @@ struct Explanation {
 /// Sets the root cause on each of a group's problems, and marks the results if offline peers may still serve
 /// the clients of their own cluster.
 pub(super) fn attribute(results: &mut [CheckResult], group: &GroupView, context: &Context<'_>) {
-    let mut is_impact_local = false;
+    let (mut is_impact_local, mut attributed) = (false, 0);
     for result in results.iter_mut().filter(|result| result.verdict.is_bad()) {
         if result.check == code::META_006 {
             attribute_lost_quorum(result, group, context);
@@ -32,6 +35,10 @@ pub(super) fn attribute(results: &mut [CheckResult], group: &GroupView, context:
         }
         let peer = result.peer.filter(|_| result.check == code::META_001).and_then(|id| group.peer(id));
         let Some(peer) = peer.filter(|peer| is_only_unreachable(result, peer)) else { continue };
+        if attributed == ATTRIBUTED_MAX {
+            continue;
+        }
+        attributed += 1;
         is_impact_local |= may_serve_its_own_cluster(group, peer);
         let explanation = bystander::explain(group, peer, context)
             .or_else(|| broken_link(result, group, peer, context))
@@ -53,7 +60,8 @@ pub(super) fn attribute(results: &mut [CheckResult], group: &GroupView, context:
 /// Attributes a lost quorum to the clusters that are unreachable, if there are any.
 pub(super) fn attribute_lost_quorum(result: &mut CheckResult, group: &GroupView, context: &Context<'_>) {
     if result.cause() == Some(CauseKind::TooFewMembers) {
-        let known = clusters::silent(group).into_iter().filter(|it| !clusters::was_shut_down(group, it));
+        let shut_down = clusters::where_all_peers(group, has_announced_stop);
+        let known = clusters::silent(group).into_iter().filter(|it| !shut_down.contains(it));
         let lost: Vec<Name> = known
             .chain(clusters::known_only_from_gateways(group, context))
             .take(NAMED_MAX)

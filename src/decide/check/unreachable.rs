@@ -35,8 +35,8 @@ pub(crate) fn names<'a>(peers: impl Iterator<Item = &'a PeerView>) -> Option<Str
 /// Returns the names of the servers that respond. In a supercluster, a cluster whose peers all respond is
 /// listed by its cluster name.
 pub(crate) fn our_side(group: &GroupView) -> Option<String> {
-    let mut whole = clusters::all(group);
-    whole.retain(|cluster| clusters::all_peers_respond(group, cluster));
+    let is_supercluster = clusters::are_several(group);
+    let whole = clusters::where_all_peers(group, |peer| is_supercluster && peer.answer != Answer::None);
     let answering = group.peers.iter().filter(|peer| peer.member && peer.answer != Answer::None);
     let others: BTreeSet<String> =
         answering.filter(|peer| !whole.contains(&peer.cluster)).map(PeerView::label).collect();

@@ -249,6 +249,11 @@ impl GroupView {
         self.peers.binary_search_by_key(&id, |peer| peer.id).ok().map(|index| &self.peers[index])
     }
 
+    /// Returns the peer with this ID, or all peers for `None`. These are the peers that a finding is about.
+    pub(crate) fn peers_among(&self, id: Option<PeerId>) -> &[PeerView] {
+        id.map_or(&self.peers, |id| self.peer(id).map_or(&[], std::slice::from_ref))
+    }
+
     /// Returns the removal of this peer, unless it has rejoined.
     pub(crate) fn removal_of(&self, id: PeerId) -> Option<&RemovedPeer> {
         self.removed.iter().find(|peer| peer.id == id)

@@ -4,8 +4,9 @@ use crate::base::code;
 use crate::base::name::join_some;
 use crate::decide::alert::{Alert, State};
 use crate::decide::check::{self, Finding, Subject, Verdict, by_group};
-use crate::observe::epoch::Ended;
+use crate::observe::epoch::{BYTES_MAX, Ended, REPLIES_MAX};
 use crate::observe::view::{Answer, ClusterView, Contact, EpochFacts, GroupView, Part, PeerView, label};
+use crate::observe::wire::ROWS_MAX;
 use crate::publish::event;
 
 const REASONS_MAX: usize = 16;
@@ -64,7 +65,10 @@ fn epoch_reason(view: &ClusterView) -> Option<String> {
         Ended::NoResponders => "no responders for the request, so this is not the system account".to_owned(),
         Ended::Denied => "the user is not permitted to send the request or receive the replies".to_owned(),
         Ended::Disconnected => "the connection was lost before all servers had responded".to_owned(),
-        Ended::Full => "too many replies arrived, so some were not read".to_owned(),
+        Ended::Full => format!(
+            "too many replies arrived, so some were not read (the limit is {REPLIES_MAX}, or {} MiB)",
+            BYTES_MAX >> 20
+        ),
         Ended::AllHeard | Ended::Quiet | Ended::Deadline if !epoch.informative => {
             match epoch.rejects.first() {
                 Some((_, detail)) => format!("no reply could be read ({detail})"),
@@ -102,7 +106,8 @@ pub(crate) fn no_group(view: &ClusterView) -> String {
 
 pub(crate) fn incomplete_list_reason(group: &GroupView) -> Option<String> {
     let authority = group.authority.as_ref().filter(|authority| !authority.complete)?;
-    Some(format!("the peer list from leader {} is incomplete", authority.name))
+    let limit = (group.peers.len() > ROWS_MAX).then(|| format!(" (the limit is {ROWS_MAX} peers)"));
+    Some(format!("the peer list from leader {} is incomplete{}", authority.name, limit.unwrap_or_default()))
 }
 
 pub(crate) fn group_reason(group: &GroupView, check: &str) -> Option<String> {

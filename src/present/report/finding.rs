@@ -1,14 +1,14 @@
 //! Turns a finding into the summary and advice that reports display.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 
 use super::numbers::PeerNumbers;
 use crate::base::code;
-use crate::decide::advice::{Advice, AdviceContext};
+use crate::decide::advice::Advice;
 use crate::decide::alert::State;
-use crate::decide::check::{
-    self, Cause, CauseKind, Finding, Grounds, Impact, Measure, Severity, Subject, Verdict,
-};
+use crate::decide::check::{self, Cause, CauseKind, Finding, Grounds, Measure, Severity, Subject, Verdict};
 use crate::decide::diagnosis::Diagnosis;
 use crate::observe::view::{GroupView, PeerView};
 use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
@@ -62,22 +62,20 @@ pub struct PeerReport {
 }
 
 impl FindingReport {
-    pub(in crate::present) fn new(
-        assessed: AssessedFinding<'_>,
-        group: &GroupAssessment<'_>,
-        impact: Impact,
-        assessment: &Assessment<'_>,
+    pub(in crate::present) fn new<'a>(
+        assessed: AssessedFinding<'a>,
+        of_group: &GroupAssessment<'a>,
+        assessment: &Assessment<'a>,
     ) -> Self {
         let AssessedFinding { finding, held, severity, .. } = assessed;
-        let GroupAssessment { view: group, found, .. } = *group;
+        let group = of_group.view;
         let diagnosis = assessed.alert.map(|alert| alert.diagnosis.clone()).unwrap_or_default();
         let peer = finding.peer.and_then(|id| group.peer(id));
-        let (view, assets) = (&assessment.step.view, assessment.assets.of_group(group.key.as_str()));
-        let context = AdviceContext { view, group, findings: found, impact, diagnosis: &diagnosis, assets };
         // Only a problem needs the check's detailed result, so skip the lookup for the many healthy findings.
         let check_result = finding.verdict.is_bad().then(|| assessment.check_results.of(finding));
-        let explained =
-            check_result.and_then(|check_result| event::explain_check_result(&check_result, context));
+        let explained = check_result.and_then(|check_result| {
+            event::explain_check_result(&check_result, assessment.advice_context(of_group, assessed))
+        });
         let subject = peer.map_or_else(|| format!("meta group {}", group.key), PeerView::label);
         let (summary, advice) = match explained {
             Some(own) => match assessment.explanations.of(finding) {
@@ -123,10 +121,15 @@ impl FindingReport {
         self.check == code::META_107 && self.group == group && self.is_bad()
     }
 
-    /// Whether this finding is about an unresponsive peer, and `all` reports a lost quorum in the same group.
+    /// Returns the groups for which these findings report a lost quorum.
+    pub(super) fn lost_quorums(all: &[Self]) -> BTreeSet<&str> {
+        all.iter().filter(|it| it.is_lost_quorum()).map(|it| it.group.as_str()).collect()
+    }
+
+    /// Whether this finding is about an unresponsive peer in one of the groups with a lost quorum (`lost`).
     /// The peer is then listed under the lost quorum. A peer that is still running is shown separately,
     /// because it needs different advice.
-    pub(super) fn is_part_of_lost_quorum(&self, all: &[Self]) -> bool {
+    pub(super) fn is_part_of_lost_quorum(&self, lost: &BTreeSet<&str>) -> bool {
         use CauseKind::{
             Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, Stopping, Unknown,
         };
@@ -134,9 +137,7 @@ impl FindingReport {
             [Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, Stopping, Unknown]
                 .contains(&cause.kind)
         });
-        self.check == code::META_001
-            && is_silent
-            && all.iter().any(|it| it.is_lost_quorum() && it.group == self.group)
+        self.check == code::META_001 && is_silent && lost.contains(self.group.as_str())
     }
 
     /// Whether the finding's status is WARNING or CRITICAL.

@@ -18,8 +18,7 @@ use crate::publish::event::heartbeat::ActiveIncident;
 /// the alert.
 fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplanation {
     let Some((group, assessed)) = assessment.of_alert(alert) else { return AlertExplanation::default() };
-    let FindingReport { summary, cause, advice, .. } =
-        FindingReport::new(assessed, group, group.impact(), assessment);
+    let FindingReport { summary, cause, advice, .. } = FindingReport::new(assessed, group, assessment);
     let peers =
         assessment.check_results.of(assessed.finding).due_to.iter().map(ToString::to_string).collect();
     let is_shown = assessed.is_about_the_group() && assessed.finding.verdict.is_bad();
@@ -103,7 +102,7 @@ pub(in crate::present) fn finding(
     let group = assessment.group(&alert.group.as_str().into());
     let is_same = |assessed: &AssessedFinding<'_>| alert.is_about(assessed.finding);
     let own = group.and_then(|group| {
-        Some(FindingReport::new(group.assessed_findings().find(is_same)?, group, group.impact(), assessment))
+        Some(FindingReport::new(group.assessed_findings().find(is_same)?, group, assessment))
     });
     // Only the watcher knows whether a server was removed, and which.
     let is_about_removal = |own: &FindingReport| {

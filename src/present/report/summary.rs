@@ -83,8 +83,8 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport], alerts: &[&O
             None => step.view.warnings.first()?.clone(),
         },
     };
-    let (parts, others): (Vec<_>, Vec<_>) =
-        worst.partition(|finding| finding.is_part_of_lost_quorum(findings));
+    let lost = FindingReport::lost_quorums(findings);
+    let (parts, others): (Vec<_>, Vec<_>) = worst.partition(|finding| finding.is_part_of_lost_quorum(&lost));
     let mut more = match (others.len() as u64, parts.len() as u64) {
         (0, 0) => String::new(),
         (0, parts) => format!(" ({} missing)", counted(parts, "peer")),

@@ -22,8 +22,9 @@ pub(crate) fn render_with_names(
 ) -> String {
     let status = style.paint(report.status, report.status.as_str());
     let mut text = names.apply(&format!("{status}  {}\n{}", printable(&report.summary), assets.lines()));
+    let lost = FindingReport::lost_quorums(&report.findings);
     let (parts, blocks): (Vec<_>, Vec<_>) =
-        report.bad().partition(|finding| finding.is_part_of_lost_quorum(&report.findings));
+        report.bad().partition(|finding| finding.is_part_of_lost_quorum(&lost));
     for finding in blocks.iter().take(FINDINGS_MAX) {
         let head = format!("\n{}  {}", finding.check, printable(&names.apply(&finding.summary)));
         text += &(style.paint(Tone::Strong, &head) + "\n");

@@ -286,8 +286,7 @@ fn incident(alert: &Alert, assessment: &Assessment<'_>, connection_flags: &str) 
     let Identity { check, group, peer } = &alert.identity;
     let shown = assessment.of_alert(alert);
     let finding = shown.map(|(_, assessed)| assessed.finding);
-    let reported =
-        shown.map(|(group, assessed)| FindingReport::new(assessed, group, group.impact(), assessment));
+    let reported = shown.map(|(group, assessed)| FindingReport::new(assessed, group, assessment));
     let view = peer.and_then(|id| assessment.group(group)?.view.peer(id));
     let advice = reported.iter().flat_map(|reported| &reported.advice);
     let advice = advice.map(|advice| advice.clone().with_login(connection_flags)).collect();

@@ -13,7 +13,7 @@ use super::{
 use crate::base::code;
 use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::{Stamp, millis};
-use crate::decide::advice::{self, AdviceContext, Caution};
+use crate::decide::advice::{self, AdviceContext, Caution, Responders};
 use crate::decide::alert::{Alert, Reason, Transition};
 use crate::decide::catch_up::CatchUpState;
 use crate::decide::check::clusters;
@@ -70,8 +70,8 @@ pub(crate) fn build(
     let is_resolved = !alert.is_open();
     let reported = result.filter(|result| result.verdict.is_bad() && !is_resolved);
     let (view, findings, diagnosis) = (context.view, context.findings, &alert.diagnosis[..]);
-    let advice_context =
-        AdviceContext { view, group, findings, impact, diagnosis, assets: assets.get(&group.key) };
+    let (responders, own) = (Responders::of(group), assets.get(&group.key));
+    let advice_context = AdviceContext { view, group, findings, impact, responders, diagnosis, assets: own };
     let mut details = Details::of_assets(transition, peer, assets);
     details.local_impact = details.impact.clone().filter(|_| is_impact_local(group, result));
     details.possible_impact = possible_impact(alert, reported, assets.get(&group.key));

@@ -43,7 +43,7 @@ pub(super) fn replies(source: impl Read, name: &str) -> Result<Vec<Box<RawValue>
         let file = archive.by_index(index).map_err(|error| broken(&error))?;
         let size = file.size();
         unpacked = size.saturating_add(unpacked);
-        if size > VALUE_BYTES_MAX as u64 || unpacked > UNPACKED_BYTES_MAX || kept > BYTES_MAX {
+        if size > VALUE_BYTES_MAX as u64 || unpacked > UNPACKED_BYTES_MAX {
             let (one, all) = (VALUE_BYTES_MAX >> 20, UNPACKED_BYTES_MAX >> 20);
             return Err(too_large(
                 name,
@@ -59,6 +59,13 @@ pub(super) fn replies(source: impl Read, name: &str) -> Result<Vec<Box<RawValue>
         let reply =
             without_accounts(serde_json::from_slice::<&RawValue>(&text).map_err(|error| broken(&error))?);
         kept += reply.get().len();
+        if kept > BYTES_MAX {
+            let limit = BYTES_MAX >> 20;
+            return Err(too_large(
+                name,
+                format_args!("{limit} MiB for all JetStream reports, not counting their stream lists"),
+            ));
+        }
         replies.push(reply);
     }
     if replies.is_empty() {

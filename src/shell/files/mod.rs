@@ -12,9 +12,13 @@ pub mod offline;
 #[cfg(feature = "cli")]
 mod pasted;
 #[cfg(feature = "cli")]
+mod peer_limit;
+#[cfg(feature = "cli")]
 mod reader;
 #[cfg(feature = "cli")]
 pub mod replay;
+#[cfg(feature = "cli")]
+mod server_index;
 #[cfg(feature = "cli")]
 mod unpack;
 #[cfg(feature = "cli")]

@@ -6,18 +6,22 @@
 
 mod selection;
 
-use std::collections::BTreeMap;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::peer_limit;
 use crate::base::name::{Name, join_some};
 use crate::base::rules::HEARD_LATELY;
 use crate::base::stamp::parse_wall_ns;
+use crate::decide::check::source::Source;
 use crate::decide::check::{Subject, Verdict};
 use crate::observe::view::{Answer, RemarkKind, RemarkScope, label};
-use crate::observe::wire::{JetStream, Reply, Row, decode_jsz};
+use crate::observe::wire::{JetStream, REPLY_BYTES_MAX, RejectReason, Reply, Row, decode_jsz};
 use crate::pipeline::{EpochResult, Step};
 use crate::present::assessment::{Assessment, Status};
 use crate::shell::failure::{Failure, FailureKind};
@@ -31,6 +35,10 @@ struct Report<'a> {
     reply: Reply,
     /// The response's timestamp; `None` for a pasted table or excerpt, which has no timestamp.
     time: Option<i64>,
+    // These are needed for each comparison with another response, and computing them reads every peer.
+    is_leader: OnceCell<bool>,
+    majority_heard_at: OnceCell<Option<i64>>,
+    status: OnceCell<Status>,
 }
 
 #[derive(Deserialize)]
@@ -38,13 +46,47 @@ struct Head {
     server_id: String,
     #[serde(default)]
     now: String,
+    meta_cluster: Option<IgnoredAny>,
+    /// Not a field of `/jsz`: the peers that are missing from the summary of a pasted report.
+    #[serde(default)]
+    absent: Vec<String>,
 }
 
 impl<'a> Report<'a> {
-    fn read(data: &'a RawValue) -> Option<Self> {
-        let head: Head = serde_json::from_str(data.get()).ok()?;
+    /// Returns `None` if `data` is not from `/jsz`. A `/jsz` that is too large is an error, because it may show an
+    /// outage that the other responses don't. `name` is the file's name.
+    fn read(data: &'a RawValue, name: &str) -> Result<Option<Self>, Failure> {
+        let Ok(head) = serde_json::from_str::<Head>(data.get()) else { return Ok(None) };
         let reply = format!(r#"{{"server":{},"data":{data}}}"#, json!({"name": head.server_id}));
-        Some(Self { data, time: parse_wall_ns(&head.now), head, reply: decode_jsz(reply.as_bytes()).ok()? })
+        let reply = match decode_jsz(reply.as_bytes()) {
+            Ok(reply) => reply,
+            Err(reject) if reject.reason == RejectReason::TooLarge && head.meta_cluster.is_some() => {
+                let message = format!(
+                    "{name} has a /jsz response that is too large: the limit is {} MiB, not counting its stream lists",
+                    REPLY_BYTES_MAX >> 20
+                );
+                return Err(Failure::new(
+                    FailureKind::Input,
+                    message,
+                    "pass the unchanged output of `curl HOST:8222/jsz`",
+                ));
+            }
+            Err(_) => return Ok(None),
+        };
+        let (is_leader, majority_heard_at, status) = Default::default();
+        Ok(Some(Self {
+            data,
+            time: parse_wall_ns(&head.now),
+            head,
+            reply,
+            is_leader,
+            majority_heard_at,
+            status,
+        }))
+    }
+
+    fn absent(&self) -> impl Iterator<Item = (Name, Name)> {
+        self.head.absent.iter().map(|name| (self.reply.server.domain.clone(), Name::new(name)))
     }
 
     fn leader(&self) -> Option<&Name> {
@@ -56,16 +98,19 @@ impl<'a> Report<'a> {
     }
 
     fn is_leader(&self) -> bool {
-        self.reply.jetstream.meta().is_some_and(|meta| {
-            meta.leader.is_some()
-                && !meta.rows.is_empty()
-                && meta.rows.iter().all(|row| Some(row.peer) != meta.leader_id)
+        *self.is_leader.get_or_init(|| {
+            self.reply.jetstream.meta().is_some_and(|meta| {
+                meta.leader.is_some()
+                    && !meta.rows.is_empty()
+                    && meta.rows.iter().all(|row| Some(row.peer) != meta.leader_id)
+            })
         })
     }
 
     /// Returns the status that `check` would report for this `/jsz` response alone.
-    fn status(&self, mut player: Player) -> Status {
+    fn evaluate(&self, new_player: &dyn Fn(Source) -> Player) -> Status {
         let Some(reply) = self.as_leader() else { return Status::Unknown };
+        let mut player = new_player(Source::LeaderViews { absent: self.absent().collect() });
         let mut result =
             player.run_epoch(&RecordedEpoch { replies: vec![&reply], ..RecordedEpoch::of_replies() });
         LatestResponses::default().correct(&mut result);
@@ -76,7 +121,7 @@ impl<'a> Report<'a> {
     /// any other server.
     fn as_leader(&self) -> Option<Box<RawValue>> {
         let meta = self.reply.jetstream.meta().filter(|_| self.is_leader())?;
-        let Head { server_id, now } = &self.head;
+        let Head { server_id, now, .. } = &self.head;
         let (name, cluster) = (self.leader()?.as_str(), meta.cluster.as_str());
         let server = json!({"name": name, "id": server_id, "cluster": cluster, "time": now});
         RawValue::from_string(format!(r#"{{"server":{server},"data":{}}}"#, self.data)).ok()
@@ -104,6 +149,8 @@ impl<'a> Report<'a> {
 pub(super) struct LatestResponses {
     /// The leaders' responses, converted to `JSZ` replies.
     pub(super) leaders: Vec<Box<RawValue>>,
+    /// The domains and names of the peers that didn't respond to `nats server report jetstream`.
+    absent: BTreeSet<(Name, Name)>,
     /// For each domain, text describing the peers that don't follow any server in `leaders`.
     dissenters: BTreeMap<Name, String>,
     /// Whether we had to choose between views of the same meta group without timestamps to show which is
@@ -115,11 +162,17 @@ impl LatestResponses {
     pub(super) fn new(
         responses: &[Box<RawValue>],
         name: &str,
-        new_player: &dyn Fn() -> Player,
+        new_player: &dyn Fn(Source) -> Player,
     ) -> Result<Self, Failure> {
-        let mut reports: Vec<_> = responses.iter().filter_map(|response| Report::read(response)).collect();
+        let (mut reports, mut listed) = (Vec::new(), BTreeSet::new());
+        for response in responses {
+            let Some(report) = Report::read(response, name)? else { continue };
+            listed.extend(peer_limit::listed_in(&report.reply));
+            peer_limit::check(listed.len(), name)?;
+            reports.push(report);
+        }
         reports.sort_by_key(|report| report.time);
-        let status = |report: &Report<'_>| report.status(new_player());
+        let status = |report: &Report<'_>| *report.status.get_or_init(|| report.evaluate(new_player));
         let (leaders, others): (Vec<_>, Vec<_>) =
             selection::without_outdated(&reports, &status).into_iter().partition(|report| report.is_leader());
         if leaders.is_empty() {
@@ -134,7 +187,9 @@ impl LatestResponses {
         }
         let peers = others.iter().filter(|report| report.reply.jetstream.meta().is_some());
         let mut dissenters: BTreeMap<Name, Vec<String>> = BTreeMap::new();
-        for report in peers.filter(|report| !leaders.iter().any(|leader| report.has_same_leader(leader))) {
+        let mut led = selection::Groups::default();
+        leaders.iter().for_each(|leader| led.add(leader));
+        for report in peers.filter(|report| !led.has_leader_of(report)) {
             dissenters.entry(report.reply.server.domain.clone()).or_default().push(report.describe());
         }
         let dissenters =
@@ -142,10 +197,15 @@ impl LatestResponses {
         let worst = selection::worst_of_each_group(leaders.clone(), &status);
         let has_unordered_views = worst.len() < leaders.len();
         Ok(Self {
+            absent: worst.iter().flat_map(|report| report.absent()).collect(),
             leaders: worst.into_iter().filter_map(Report::as_leader).collect(),
             dissenters,
             has_unordered_views,
         })
+    }
+
+    pub(super) fn source(&self) -> Source {
+        Source::LeaderViews { absent: self.absent.clone() }
     }
 
     /// Corrects the findings about followers, which the pipeline sees as unresponsive although they were
@@ -153,6 +213,7 @@ impl LatestResponses {
     pub(super) fn correct(&self, result: &mut EpochResult) {
         let Step { view, findings, heartbeat, .. } = &mut result.step;
         let has_recent_contact = |row: &Row| row.last_contact().is_some_and(|ago| ago <= HEARD_LATELY);
+        let mut unheard = BTreeSet::new();
         findings.retain_mut(|finding| {
             let peer = finding.peer.and_then(|id| view.group(&finding.group)?.peer(id));
             let unqueried =
@@ -160,6 +221,9 @@ impl LatestResponses {
             let Some(peer) = unqueried else { return true };
             if peer.online && peer.row.as_ref().is_some_and(has_recent_contact) {
                 finding.verdict = Verdict::Clear;
+            } else if finding.about() == Subject::Membership && peer.row.as_ref().is_some_and(Row::is_unheard)
+            {
+                unheard.insert(peer.label());
             }
             finding.about() == Subject::Membership
         });
@@ -168,6 +232,14 @@ impl LatestResponses {
         let limits = "this is only the leader's view at one moment, so it doesn't show the other servers' load or \
                       routes, or whether they respond";
         result.remarks.add(RemarkKind::Caveat, RemarkScope::System, limits.to_owned());
+        if !unheard.is_empty() {
+            let caveat = format!(
+                "the leader has not heard from {} since the last election. That is normal just after an election, but \
+                 means an outage if it is still so 10 seconds later",
+                join_some(unheard)
+            );
+            result.remarks.add(RemarkKind::Caveat, RemarkScope::System, caveat);
+        }
         if self.has_unordered_views {
             let caveat = "the input shows a meta group more than once and no timestamps show which state is the \
                           latest, so only the worst occurrence was evaluated";

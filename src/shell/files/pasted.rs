@@ -7,15 +7,16 @@ mod report;
 mod responses;
 mod table;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 
+use super::server_index::{ServerIndex, is_same_server};
 use crate::base::name::Name;
 use crate::observe::view::RemarkKind;
 use crate::shell::failure::{Failure, FailureKind};
-pub(super) use report::is_same_server;
 use responses::Responses;
 
 /// The size limit for pasted text. Larger input is parsed only as JSON. For scale, the output of
@@ -42,6 +43,8 @@ struct Snapshot {
     summary_line: Option<usize>,
     domain: String,
     meta_cluster: Value,
+    /// The peers that the summary doesn't list, and that therefore didn't respond to the CLI.
+    absent: Vec<String>,
 }
 
 /// Why a paste cannot be evaluated.
@@ -138,20 +141,29 @@ fn flags_offline(text: &str) -> bool {
 /// Warns if one run of `nats server report jetstream` shows two leaders of the same group. The CLI prints a
 /// table for each server that claims to lead.
 fn competing_leaders_warning(snapshots: &[Snapshot]) -> Option<String> {
-    snapshots.iter().enumerate().find_map(|(index, earlier)| {
-        let leader = earlier.leader()?;
-        let later = snapshots[index + 1..].iter().find(|later| {
-            later.summary_line == earlier.summary_line && !later.is_led_by(leader) && later.leads_group_of(earlier)
-        })?;
-        let [earlier, later] = [leader, later.leader()?].map(Name::new);
-        Some(format!(
-            "the input shows both {earlier} and {later} as leader, either because of an election or because both \
-             claim to be the leader"
-        ))
-    })
+    // For each run of the CLI, the position of the next leader's view that lists a server.
+    let mut listed_by: BTreeMap<_, ServerIndex<'_, usize>> = BTreeMap::new();
+    let mut first = None;
+    for (position, earlier) in snapshots.iter().enumerate().rev().filter(|(_, it)| it.is_leader_view()) {
+        let (leader, index) = (earlier.leader()?, listed_by.entry(earlier.summary_line).or_default());
+        let domain = Some(earlier.domain.as_str()).filter(|domain| !domain.is_empty());
+        let later = index.get(leader, domain).filter(|later| !snapshots[**later].is_led_by(leader)).min();
+        first = later.map(|later| (leader, *later)).or(first);
+        earlier.replicas().for_each(|name| index.update(name, domain, |next| *next = position));
+    }
+    let (leader, later) = first?;
+    let [earlier, later] = [leader, snapshots[later].leader()?].map(Name::new);
+    Some(format!(
+        "the input shows both {earlier} and {later} as leader, either because of an election or because both \
+         claim to be the leader"
+    ))
 }
 
 impl Snapshot {
+    fn new(line: usize, meta_cluster: Value) -> Self {
+        Self { line, summary_line: None, domain: String::new(), meta_cluster, absent: Vec::new() }
+    }
+
     fn leader(&self) -> Option<&str> {
         self.meta_cluster["leader"].as_str()
     }
@@ -170,20 +182,9 @@ impl Snapshot {
             && self.replicas().next().is_some()
     }
 
-    /// Whether this snapshot and `earlier` each come from a leader of the same meta group.
-    fn leads_group_of(&self, earlier: &Self) -> bool {
-        let is_known = |snapshot: &Self| !snapshot.domain.is_empty();
-        let domains_differ = is_known(self) && is_known(earlier) && self.domain != earlier.domain;
-        let mut peers = self.replicas().chain(self.leader());
-        !domains_differ
-            && peers.any(|name| earlier.is_led_by(name))
-            && self.is_leader_view()
-            && earlier.is_leader_view()
-    }
-
     fn as_jsz(&self) -> Option<Box<RawValue>> {
         let (id, config) = (format!("line-{}", self.line), json!({"domain": self.domain}));
-        to_raw_value(&json!({"server_id": id, "config": config, "meta_cluster": self.meta_cluster})).ok()
+        to_raw_value(&json!({"server_id": id, "config": config, "meta_cluster": self.meta_cluster, "absent": self.absent})).ok()
     }
 }
 

@@ -15,9 +15,11 @@ use serde_json::value::RawValue;
 use super::archive;
 use super::monitoring_port::LatestResponses;
 use super::pasted::{self, Paste};
+use super::peer_limit;
 use super::unpack::{self, FileContent, unreadable};
 use super::values::{ReadBuffer, VALUE_BYTES_MAX, is_of_other_endpoint, sent_at, without_accounts};
 use crate::decide::check::Verdict;
+use crate::decide::check::source::Source;
 use crate::observe::view::RemarkKind;
 use crate::pipeline::{EpochResult, Settings};
 use crate::publish::event::Outgoing;
@@ -362,9 +364,9 @@ impl<'a> InputReader<'a> {
                 self.port_responses.iter().any(|it| pasted::may_show_outage(it.get().as_bytes()));
             return Ok(None);
         }
-        let new_player = || self.new_player().asking_only_leaders();
+        let new_player = |source| self.new_player(source);
         let responses = LatestResponses::new(&self.port_responses, &self.name, &new_player)?;
-        self.player = Some(new_player());
+        self.player = Some(new_player(responses.source()));
         self.play_as_one_epoch(&responses.leaders)?;
         Ok(Some(responses))
     }
@@ -378,14 +380,20 @@ impl<'a> InputReader<'a> {
         })
     }
 
-    fn new_player(&self) -> Player {
+    fn new_player(&self, source: Source) -> Player {
         Player::new(self.settings.clone(), self.interval, Clock::new().now().wall_ns())
             .with_planned_grace(self.planned_grace)
+            .reading(source)
     }
 
     fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Result<(), Failure> {
-        let player = self.player.take().unwrap_or_else(|| self.new_player());
+        peer_limit::check_replies(&epoch.replies, &self.name)?;
+        let has_saved_replies = self.purpose == Purpose::Verdict && self.is_recording != Some(true);
+        let source = if has_saved_replies { Source::SavedReplies } else { Source::Polls };
+        let player = self.player.take().unwrap_or_else(|| self.new_player(source));
         let result = self.last.insert(self.player.insert(player).run_epoch(epoch));
+        // The view also has the peers that are remembered from earlier polls.
+        peer_limit::check(result.step.view.groups.iter().map(|group| group.peers.len()).sum(), &self.name)?;
         for event in &result.step.events {
             if !self.is_closed {
                 self.events += 1;

@@ -221,11 +221,10 @@ impl Player {
         self
     }
 
-    /// Tells the checks that the input has replies only from meta leaders, because the other peers weren't
-    /// queried.
-    #[cfg(feature = "shell")]
-    pub(crate) fn asking_only_leaders(mut self) -> Self {
-        self.pipeline.asks_only_leaders = true;
+    /// Tells the checks where the replies come from.
+    #[cfg(feature = "cli")]
+    pub(crate) fn reading(mut self, source: crate::decide::check::source::Source) -> Self {
+        self.pipeline.source = source;
         self
     }
 

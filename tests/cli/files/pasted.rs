@@ -69,6 +69,43 @@ fn peer_row_in_pasted_table_decides_exit_code() {
     check(CHECK, &unnamed, 2, &["FrozcP41 is offline"], &[]);
 }
 
+/// The samples are from 30 seconds after the meta leader s2 was killed.
+#[test]
+fn killed_leader_is_warning_if_it_did_not_respond_either() {
+    let report = sample("leader-killed.txt");
+    let expected = ["s2 may be offline", "not heard from it since the last election", "2 of 3 peers online"];
+    // The summary may show the full names although the meta group table has shortened ones.
+    let (summary, table) = report.split_once("\n\n").unwrap();
+    let with_suffix = summary.replace("│ s1", "│ s1.example").replace("│ s3", "│ s3.example") + "\n" + table;
+    let after_healthy_poll = lines(&crate::cli::healthy()) + &sample("leader-killed-replies.json");
+    for input in [&report, &with_suffix, &sample("leader-killed-replies.json"), &after_healthy_poll] {
+        check(CHECK, input, 1, &expected, &[]);
+        check(&["view", "--from", "-"], input, 0, &["suspected"], &[]);
+    }
+    check(CHECK, &(sample("just-elected.txt") + &report), 1, &expected, &[]);
+}
+
+/// The samples are from just after a step-down. The leader had not heard from s3 yet, but the CLI did.
+#[test]
+fn report_just_after_election_blames_no_server() {
+    for name in ["just-elected.txt", "just-elected-replies.json", "just-elected-jsz.json"] {
+        let output = check(CHECK, &sample(name), 3, &["UNKNOWN", "the leader has not heard from"], &[]);
+        assert!(!output.out.contains("offline"), "{name}: {output:?}");
+    }
+}
+
+/// Without the other servers' responses, a killed leader looks exactly like a peer just after an election.
+#[test]
+fn unheard_peer_is_unknown_if_only_the_leader_was_asked() {
+    let without_s1 = sample("leader-killed.txt").replacen("│ s1 ", "", 1);
+    for input in [sample("leader-killed-jsz.json"), meta_table("leader-killed.txt"), without_s1] {
+        check(CHECK, &input, 3, &["not heard from s2 since the last election", "10 seconds later"], &[]);
+    }
+    let replies = sample("leader-killed-replies.json");
+    let of_leader = replies.lines().find(|line| line.starts_with(r#"{"server":{"name":"s3""#)).unwrap();
+    check(CHECK, of_leader, 3, &["UNKNOWN", "s2 did not respond"], &[]);
+}
+
 #[test]
 fn ignores_surrounding_text_and_encoding() {
     for text in ["down.txt", "ascii.txt", "offline.json"].map(sample) {

@@ -90,9 +90,15 @@ fn contact_facts(
     // A server pause (a brief freeze) of up to `--lost-contact-silent` is tolerated, even if `--lost-contact`
     // is shorter.
     let pause = rules.lost_contact_silent;
+    // Saved output doesn't show for how long the peer has been unheard, so this must not confirm a fault together
+    // with its silence.
+    let is_unheard = !own.has(Silent) && context.source.shows_unheard(group, peer);
     Facts::default()
         .with(InContactWithLeader, is_in_contact(peer, context))
-        .with(LeaderLostContact, away > Some(rules.lost_contact) || confirms_outage || is_cut_off)
+        .with(
+            LeaderLostContact,
+            away > Some(rules.lost_contact) || confirms_outage || is_cut_off || is_unheard,
+        )
         .with(RespondsButCutOff, is_cut_off)
         .with(LastLeaderLostContact, symptoms.contact_lost_earlier)
         .with(MayHaveRestarted, symptoms.leader_still_hears && !peer.watched_since_heard)

@@ -18,7 +18,8 @@ pub(super) enum Fact {
     FlaggedOffline,
     /// The leader has not heard from the peer for `--lost-contact` (10 s). `--lost-contact-silent` (4 s) is
     /// enough if the peer is [`NoSignOfLifeOrDisabled`] and a majority backs the leader.
-    /// [`RespondsButCutOff`] implies this fact.
+    /// [`RespondsButCutOff`] implies this fact. In saved output, so does a peer that the leader has not heard
+    /// from since the election, and that didn't respond to the `nats` CLI either.
     LeaderLostContact,
     /// The peer belongs to the group, and has not responded for two epochs and 2 s while other peers did. It
     /// may still be running; [`NoSignOfLife`] is the stronger fact.

@@ -141,7 +141,7 @@ pub(super) fn before_term(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn silence(examined: &ExaminedPeer<'_>) -> Option<String> {
-    if examined.context.asks_only_leaders {
+    if examined.context.source.has_only_leaders() {
         return None;
     }
     let Some(heard) = examined.peer.last_heard else {
@@ -168,6 +168,9 @@ pub(super) fn contact_lost(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn contact_overdue(examined: &ExaminedPeer<'_>) -> Option<String> {
+    if examined.context.source.shows_unheard(examined.group, examined.peer) {
+        return contact_lost(examined);
+    }
     last_contact(examined)
         .filter(|_| examined.has(LeaderLostContact) || matches!(examined.peer.contact, Contact::Away(_)))
 }
@@ -294,8 +297,9 @@ pub(super) fn new_names(examined: &ExaminedPeer<'_>) -> Option<String> {
     // A server that was already responding while the peer was up cannot be the peer under a new name.
     let is_new =
         |other: &&PeerView| examined.context.history.first_heard(group, other.id) > examined.peer.last_heard;
+    let missing = group.peers.iter().filter(|other| other.member && other.answer == Answer::None);
+    let missing = Some(missing.take(MESH_MAX + 1).count()).filter(|missing| *missing <= MESH_MAX)?;
     let new = group.peers.iter().filter(|other| other.outsider).filter(is_new).count();
-    let missing = group.peers.iter().filter(|other| other.member && other.answer == Answer::None).count();
     let names = names(group.outsiders.iter()).filter(|_| new >= missing)?;
     Some(format!("servers that are not in the peer list are responding instead ({names})"))
 }

@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Report;
-use crate::base::name::Name;
 use crate::present::assessment::Status;
-use crate::shell::files::pasted::is_same_server;
+use crate::shell::files::server_index::{ServerIndex, is_same_server};
 
 /// `/jsz` responses that are closer in time than this may come from one pass over all servers, so their
 /// timestamps alone don't make the earlier one outdated.
@@ -22,7 +21,6 @@ pub(super) fn without_outdated<'a>(
     reports: &'a [Report<'a>],
     status: &impl Fn(&Report<'_>) -> Status,
 ) -> Vec<&'a Report<'a>> {
-    // Deduplicate each server's responses first, because the pairwise comparison below is quadratic.
     let mut newest = BTreeMap::new();
     for report in reports {
         let key = (&report.head.server_id, report.leader(), report.is_leader(), report.time.is_some());
@@ -32,8 +30,10 @@ pub(super) fn without_outdated<'a>(
             *kept = report;
         }
     }
-    let is_outdated = |report: &Report<'_>| {
-        let mut later = newest.values().filter(|later| later.supersedes(report)).peekable();
+    let mut timeline = Timeline::default();
+    newest.values().for_each(|report| timeline.add(report));
+    let is_outdated = |report: &'a Report<'a>| {
+        let mut later = timeline.related(report).filter(|later| later.supersedes(report)).peekable();
         // A leader's unhealthy report is superseded only by a later leader's report, because a follower can't
         // show that a peer has recovered.
         later.peek().is_some()
@@ -52,68 +52,154 @@ pub(super) fn worst_of_each_group<'a>(
         let offline = report.rows().iter().filter(|row| row.offline).count();
         (status(report), offline, report.time, report.known_domain().is_some())
     });
-    let mut worst: Vec<&Report<'_>> = Vec::new();
+    let (mut worst, mut all, mut timeless) = (Vec::new(), Groups::default(), Groups::default());
     for report in leaders.into_iter().rev() {
-        let is_covered = worst.iter().any(|worse| {
-            worse.has_same_leader(report)
-                || (worse.time.and(report.time).is_none() && worse.shares_group(report))
-        });
-        if !is_covered {
-            worst.push(report);
+        let unordered = if report.time.is_none() { &all } else { &timeless };
+        if all.has_leader_of(report) || unordered.has_group_of(report) {
+            continue;
+        }
+        worst.push(report);
+        all.add(report);
+        if report.time.is_none() {
+            timeless.add(report);
         }
     }
     worst
 }
 
+/// The leaders and the listed peers of some reports.
+#[derive(Default)]
+pub(super) struct Groups<'a> {
+    leaders: ServerIndex<'a>,
+    listed: ServerIndex<'a>,
+}
+
+impl<'a> Groups<'a> {
+    pub(super) fn add(&mut self, report: &'a Report<'a>) {
+        let domain = report.known_domain();
+        report.leader_name().into_iter().for_each(|name| self.leaders.insert(name, domain));
+        report.listed().for_each(|name| self.listed.insert(name, domain));
+    }
+
+    pub(super) fn has_leader_of(&self, report: &'a Report<'a>) -> bool {
+        report.leader_name().is_some_and(|name| self.leaders.contains(name, report.known_domain()))
+    }
+
+    /// Whether `report` lists the leader of one of these reports, or one of these lists its leader.
+    fn has_group_of(&self, report: &'a Report<'a>) -> bool {
+        let domain = report.known_domain();
+        report.listed().any(|name| self.leaders.contains(name, domain))
+            || report.leader_name().is_some_and(|name| self.listed.contains(name, domain))
+    }
+}
+
+/// The latest reports about each server and meta group.
+#[derive(Default)]
+struct Timeline<'a> {
+    by_server: BTreeMap<&'a str, Latest<'a>>,
+    by_leader: ServerIndex<'a, Latest<'a>>,
+    by_listed_peer: ServerIndex<'a, Latest<'a>>,
+    /// The key is the domain, the cluster, and whether the reports name a leader.
+    by_cluster: BTreeMap<(Option<&'a str>, &'a str, bool), Latest<'a>>,
+}
+
+impl<'a> Timeline<'a> {
+    fn add(&mut self, report: &'a Report<'a>) {
+        if report.time.is_none() {
+            return;
+        }
+        let (domain, add) = (report.known_domain(), |latest: &mut Latest<'a>| latest.add(report));
+        add(self.by_server.entry(&report.head.server_id).or_default());
+        if let Some(cluster) = report.cluster() {
+            add(self.by_cluster.entry((domain, cluster, report.leader().is_some())).or_default());
+        }
+        if let Some(leader) = report.leader_name() {
+            self.by_leader.update(leader, domain, add);
+            report.listed().for_each(|name| self.by_listed_peer.update(name, domain, add));
+        }
+    }
+
+    /// Returns the latest reports about the same server or meta group. Two reports are about the same group if one
+    /// names or lists the other's leader. If either has no leader, they must come from the same cluster.
+    fn related(&self, report: &'a Report<'a>) -> impl Iterator<Item = &'a Report<'a>> {
+        let (domain, leader) = (report.known_domain(), report.leader_name());
+        let mut related = Vec::from_iter(self.by_server.get(report.head.server_id.as_str()));
+        if let Some(cluster) = report.cluster() {
+            related.extend(self.by_cluster.get(&(domain, cluster, false)));
+            related.extend(self.by_cluster.get(&(domain, cluster, true)).filter(|_| leader.is_none()));
+        }
+        if let Some(leader) = leader.filter(|_| report.time.is_some()) {
+            related.extend(self.by_listed_peer.get(leader, domain));
+            related.extend(report.listed().chain([leader]).flat_map(|name| self.by_leader.get(name, domain)));
+        }
+        related.into_iter().flat_map(|it| [it.any, it.leader, it.with_majority]).flatten()
+    }
+}
+
+/// The latest of some related reports. If any of those reports supersedes another one, then one of these does.
+#[derive(Default)]
+struct Latest<'a> {
+    any: Option<&'a Report<'a>>,
+    leader: Option<&'a Report<'a>>,
+    /// The report of the leader that has most recently heard from a majority.
+    with_majority: Option<&'a Report<'a>>,
+}
+
+impl<'a> Latest<'a> {
+    fn add(&mut self, report: &'a Report<'a>) {
+        let keep = |kept: &mut Option<&'a Report<'a>>, time: fn(&Report<'_>) -> Option<i64>| {
+            if time(report) > kept.and_then(time) {
+                *kept = Some(report);
+            }
+        };
+        keep(&mut self.any, |it| it.time);
+        keep(&mut self.leader, |it| it.time.filter(|_| it.is_leader()));
+        keep(&mut self.with_majority, |it| it.majority_heard_at());
+    }
+}
+
 impl Report<'_> {
     /// Returns the report's JetStream domain, or `None` for a pasted excerpt or table that doesn't show it.
-    fn known_domain(&self) -> Option<&Name> {
-        Some(&self.reply.server.domain).filter(|domain| self.time.is_some() || !domain.as_str().is_empty())
+    fn known_domain(&self) -> Option<&str> {
+        Some(self.reply.server.domain.as_str()).filter(|domain| self.time.is_some() || !domain.is_empty())
     }
 
-    /// Whether this report's leader is the server `name`. `source` is the report that `name` came from, and
-    /// must not be from a different domain.
-    fn is_led_by(&self, name: Option<&Name>, source: &Self) -> bool {
-        self.known_domain().zip(source.known_domain()).is_none_or(|(own, theirs)| own == theirs)
-            && self
-                .leader()
-                .zip(name)
-                .is_some_and(|(leader, name)| is_same_server(leader.as_str(), name.as_str()))
+    fn leader_name(&self) -> Option<&str> {
+        Some(self.leader()?.as_str())
     }
 
-    pub(super) fn has_same_leader(&self, other: &Self) -> bool {
-        self.is_led_by(other.leader(), other)
+    fn listed(&self) -> impl Iterator<Item = &str> {
+        self.rows().iter().filter_map(|row| Some(row.name.as_ref()?.as_str()))
     }
 
-    fn shares_group(&self, other: &Self) -> bool {
-        let lists_leader =
-            |list: &Self, of: &Self| list.rows().iter().any(|row| of.is_led_by(row.name.as_ref(), list));
-        self.has_same_leader(other) || lists_leader(self, other) || lists_leader(other, self)
+    fn cluster(&self) -> Option<&str> {
+        Some(self.reply.jetstream.meta()?.cluster.as_str())
     }
 
-    /// Whether this report is newer than `other`, and replaces it as the state of the same server or meta
-    /// group.
+    /// For a leader, returns the latest time since which it has heard from a majority of its group.
+    fn majority_heard_at(&self) -> Option<i64> {
+        *self.majority_heard_at.get_or_init(|| {
+            let now = self.time.filter(|_| self.is_leader())?;
+            let mut contacts: Vec<i64> =
+                self.rows().iter().map(|row| row.active_ns).filter(|ns| *ns > 0).collect();
+            contacts.sort_unstable();
+            Some(now.saturating_sub(*contacts.get((self.rows().len() - 1) / 2)?))
+        })
+    }
+
+    /// Whether this report is newer than `other`, and replaces it. Both must be about the same server or meta group.
     fn supersedes(&self, other: &Self) -> bool {
         let Some((now, then)) = self.time.zip(other.time).filter(|(now, then)| now > then) else {
             return false;
         };
-        if self.head.server_id == other.head.server_id {
-            return true;
-        }
-        let Some((own, theirs)) = self.reply.jetstream.meta().zip(other.reply.jetstream.meta()) else {
-            return false;
-        };
-        let is_same_group = self.reply.server.domain == other.reply.server.domain
-            && if self.leader().and(other.leader()).is_some() {
-                self.shares_group(other)
-            } else {
-                own.cluster == theirs.cluster
-            };
-        let since = Duration::from_nanos(now.abs_diff(then));
+        let has_same_leader = self
+            .leader_name()
+            .zip(other.leader_name())
+            .is_some_and(|(own, theirs)| is_same_server(own, theirs));
         // A partitioned leader keeps claiming to lead, so check that it has heard from a majority.
-        let heard = own.rows.iter().filter(|row| row.last_contact().is_some_and(|ago| ago < since)).count();
-        let has_led_since =
-            self.is_leader() && (self.has_same_leader(other) || (heard + 1) * 2 > own.rows.len() + 1);
-        is_same_group && (has_led_since || since > ONE_ROUND)
+        let has_led_since = self.is_leader() && (has_same_leader || self.majority_heard_at() > Some(then));
+        self.head.server_id == other.head.server_id
+            || has_led_since
+            || Duration::from_nanos(now.abs_diff(then)) > ONE_ROUND
     }
 }

@@ -38,8 +38,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<(Snapshot, Range<usize>)>, Unusabl
             return Err(unusable("has no `cluster_size`, so peers may be missing from it"));
         }
         end = start + length;
-        snapshots
-            .push((Snapshot { line, summary_line: None, domain: String::new(), meta_cluster }, start..end));
+        snapshots.push((Snapshot::new(line, meta_cluster), start..end));
     }
     Ok(snapshots)
 }

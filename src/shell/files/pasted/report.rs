@@ -10,6 +10,7 @@ use super::table::{self, MetaTable, TITLE};
 use super::{Snapshot, Unusable};
 use crate::base::name::{Name, join_some};
 use crate::observe::view::RemarkKind;
+use crate::shell::files::server_index::{ServerIndex, is_same_server};
 
 pub(super) const RUN_REPORT: &str = "run `nats server report jetstream` in the system account, without filters, \
     and pass its complete output";
@@ -32,6 +33,10 @@ struct Summary<'a> {
     line: usize,
     headers: Vec<&'a str>,
     rows: Vec<Vec<&'a str>>,
+    /// The positions in `rows` of the servers that are marked as leader.
+    leaders: Vec<usize>,
+    /// The servers of all rows.
+    servers: ServerIndex<'a>,
     /// The number of meta group tables that follow this summary.
     tables: usize,
 }
@@ -69,7 +74,7 @@ pub(super) fn parse(text: &str) -> Result<Reports, Unusable> {
             summaries.pop_if(|summary| summary.headers.is_empty());
             summaries.push(Summary { line: at, headers: row, ..Summary::default() });
         } else if let Some(summary) = summaries.last_mut().filter(|summary| summary.continues_with(&row)) {
-            summary.rows.push(row);
+            summary.add(row);
         } else if let ([title], true) = (&row[..], follows_border) {
             reports.other_table.get_or_insert_with(|| Name::new(title));
         }
@@ -108,12 +113,12 @@ fn without_leader(warning: &str) -> Unusable {
 /// the "JetStream Summary" table.
 fn snapshot(line: usize, table: MetaTable, summary: Option<&mut Summary<'_>>) -> Snapshot {
     let MetaTable { leader, meta_cluster, .. } = table;
-    let mut snapshot = Snapshot { line, summary_line: None, domain: String::new(), meta_cluster };
+    let mut snapshot = Snapshot::new(line, meta_cluster);
     let Some(summary) = summary else { return snapshot };
     summary.tables += 1;
     snapshot.summary_line = Some(summary.line);
     // The CLI prints the meta group tables in the same order as the leaders appear in the summary.
-    let row = summary.leaders().nth(summary.tables - 1);
+    let row = summary.leaders.get(summary.tables - 1).map(|position| &summary.rows[*position]);
     if let Some(row) =
         row.filter(|row| is_same_server(summary.get(row, "Server").trim_end_matches('*'), &leader))
     {
@@ -123,14 +128,15 @@ fn snapshot(line: usize, table: MetaTable, summary: Option<&mut Summary<'_>>) ->
         snapshot.meta_cluster["pending"] = json!(number("Pending"));
         snapshot.meta_cluster["quorum_needed"] = json!(number("Quorum Sz"));
         snapshot.meta_cluster["rescue"] = json!(summary.get(row, "Rescuing") == "true");
+        let domain = Some(snapshot.domain.as_str());
+        let (present, absent): (Vec<_>, Vec<_>) =
+            snapshot.replicas().map(str::to_owned).partition(|name| summary.servers.contains(name, domain));
+        // If only the leader responded, the report may have been limited to it by a filter.
+        if !present.is_empty() {
+            snapshot.absent = absent;
+        }
     }
     snapshot
-}
-
-/// Compares two server names, allowing either to be shortened. The CLI strips any dotted suffix shared by all
-/// names in a table, so `s1.example.com` may also appear as `s1`.
-pub(in crate::shell::files) fn is_same_server(one: &str, other: &str) -> bool {
-    one.split('.').zip(other.split('.')).all(|(one, other)| one == other)
 }
 
 impl<'a> Summary<'a> {
@@ -138,16 +144,23 @@ impl<'a> Summary<'a> {
         self.tables == 0 && !row.is_empty() && row.len() == self.headers.len()
     }
 
+    fn add(&mut self, row: Vec<&'a str>) {
+        let server = self.get(&row, "Server");
+        self.leaders.extend(server.ends_with('*').then_some(self.rows.len()));
+        self.servers.insert(server.trim_end_matches('*'), Some(self.get(&row, "Domain")));
+        self.rows.push(row);
+    }
+
     fn get(&self, row: &[&'a str], header: &str) -> &'a str {
         cell(&self.headers, row, header).unwrap_or_default()
     }
 
     fn leaders(&self) -> impl Iterator<Item = &Vec<&'a str>> {
-        self.rows.iter().filter(|row| self.get(row, "Server").ends_with('*'))
+        self.leaders.iter().map(|position| &self.rows[*position])
     }
 
     fn check_complete(&self) -> Result<(), Unusable> {
-        let (line, leaders, tables) = (self.line, self.leaders().count(), self.tables);
+        let (line, leaders, tables) = (self.line, self.leaders.len(), self.tables);
         let reason = match tables {
             0 => format!(
                 "has the table \"JetStream Summary\" (line {line}) without the table \"{TITLE}\" after it, and \
