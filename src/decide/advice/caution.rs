@@ -28,7 +28,7 @@ impl Caution {
             [ProbableCause::CannotWrite, ProbableCause::ReplicasCannotWrite, ProbableCause::Standalone];
         let loses_messages = check_result.has_write_errors
             || check_result.probable_cause.is_some_and(|cause| causes.contains(&cause))
-            || upgrade_first(check_result, context).is_some();
+            || upgrade_first(check_result, context.group, context.responders, context.assets).is_some();
         may_lack_meta_log.then_some(Self::RestartOrReload).or(loses_messages.then_some(Self::Restart))
     }
 

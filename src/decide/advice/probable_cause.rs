@@ -53,7 +53,7 @@ pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContex
     if check_result.has_write_errors {
         steps = with_copy_step(context.group, steps);
     }
-    steps.splice(..0, upgrade_first(check_result, context));
+    steps.splice(..0, upgrade_first(check_result, context.group, context.responders, context.assets));
     let is_group_down = check_result.peer.is_none() && check_result.about() == Subject::Membership;
     if let Some(warning) = removal::warning_for(check_result, context.group) {
         steps.insert(0, warning);

@@ -83,6 +83,9 @@ fn killed_leader_is_warning_if_it_did_not_respond_either() {
         check(&["view", "--from", "-"], input, 0, &["suspected"], &[]);
     }
     check(CHECK, &(sample("just-elected.txt") + &report), 1, &expected, &[]);
+    // Three seconds of silence must not confirm the outage any sooner than in a live poll.
+    let replies = sample("leader-killed-replies.json");
+    check(CHECK, &(replies.replace("T11:03:49", "T11:03:46") + &replies), 1, &["s2 may be offline"], &[]);
 }
 
 /// The samples are from just after a step-down. The leader had not heard from s3 yet, but the CLI did.
