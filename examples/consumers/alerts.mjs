@@ -120,10 +120,12 @@ const authenticator = NATS_CREDS ? credsAuthenticator(() => readFileSync(NATS_CR
 // With the default ping interval and timeout, the client would stay on a frozen server for minutes. It retries
 // that server first, and without `resolve: false` it would wait for each of the server's addresses to time out.
 const options = { user, pass, pingInterval: 500, timeout: 2_000, resolve: false, maxReconnectAttempts: -1 };
+// The client ignores the scheme, and would send the password to a server without TLS in plain text.
+const tls = /tls:\/\//i.test(servers) ? {} : undefined;
 for (;;) {
   let client;
   try {
-    client = await connect({ ...options, authenticator, servers: servers.split(",") });
+    client = await connect({ ...options, authenticator, tls, servers: servers.split(",") });
     console.log("listening");
     for await (const message of client.subscribe("metawatch.heartbeat")) {
       try {

@@ -10,6 +10,7 @@
 mod odd_headers;
 mod operator_mode;
 mod pagers;
+mod plain_server;
 
 use std::path::Path;
 use std::time::Duration;
@@ -55,8 +56,7 @@ async fn plain_cluster(accounts: String, advertised: bool) -> Cluster {
     Cluster::start(layout.version(tested_version().as_deref())).await.unwrap()
 }
 
-/// Three servers that require TLS, so the harness's plain clients cannot connect. `allow_non_tls` is not an
-/// option, because nats-py would then skip TLS.
+/// Three servers that require TLS, so the harness's plain clients cannot connect.
 struct Site {
     cluster: Cluster,
     /// The NATS user that the pagers connect as.
