@@ -118,9 +118,7 @@ pub(crate) async fn watch(
     let RunOptions { settings, system, state, alerts, mode, record, page, notify } = run.options;
     let mut service_manager = ServiceManager::open(notify.as_ref());
     let mut page = StatusPage::start(page)?;
-    let RunConfig {
-        rotation, inventory: inventory_options, planned_grace, retired, has_new_addresses, ..
-    } = run;
+    let RunConfig { rotation, planned_grace, retired, has_new_addresses, .. } = run;
     let interval = settings.rules.interval;
     let mut recorder = record.map(|path| Recorder::rotating(&path, interval, rotation)).transpose()?;
     let answers = recorder.as_mut().map(|recorder| recorder.reply_log(clock));
@@ -132,15 +130,11 @@ pub(crate) async fn watch(
     let (saved, saves) = mpsc::channel(REPORTS_MAX);
     let writer = state.map(|state| writer_of(state, saved)).transpose()?;
     let connection = first_connection(config, shutdown.as_mut(), &mut service_manager, &page, clock).await?;
-    let Some(connection) = connection else {
-        tracing::info!("stopped before connecting");
-        return Ok(());
-    };
+    let Some(connection) = connection else { return Ok(()) };
     let options = CollectorOptions { events: true, raw: recorder.is_some(), again: true };
     page.set_connection(config, connection.failover_handle());
     let inventory = InventoryTasks::start(config, connection.failover_handle(), clock, &settings.prefix);
-    let rounds =
-        Rounds::start(config, connection.failover_handle(), clock, &settings.prefix, inventory_options);
+    let rounds = Rounds::start(config, connection.failover_handle(), clock, &settings.prefix, run.inventory);
     connection.spawn(crate::shell::nats::failover::fail_back);
     let follow_ups = FollowUpTask::on(connection.failover_handle()).recorded_in(answers);
     let rejection = connection.failover_handle().rejection();
@@ -151,7 +145,7 @@ pub(crate) async fn watch(
     let (client, inbox_prefix) = (poller.collector.client().clone(), config.inbox_prefix.clone());
     let (peer_limit, timeout) = (client.server_info().max_payload, config.timeout);
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
-    let watcher = Config { options, planned_grace, inventory: inventory_options, retired, has_new_addresses };
+    let watcher = Config { options, planned_grace, inventory: run.inventory, retired, has_new_addresses };
     let daemon = Daemon::start(watcher, held.flatten(), aux_states, clock.now());
     let alert_connection = connection_of(alerts, &client, interval, &poller);
     let (published, publications) = mpsc::channel(REPORTS_MAX);
@@ -217,7 +211,10 @@ async fn first_connection(
     };
     tokio::select! {
         biased;
-        () = &mut shutdown => Ok(None),
+        () = &mut shutdown => {
+            tracing::info!("stopped before connecting");
+            Ok(None)
+        }
         connection = connect_reporting(config, Retry::Forever, show) => connection.map(Some),
         never = service_manager.wait(clock) => match never {},
     }
@@ -430,7 +427,7 @@ impl Driver {
                 }
             }
             Effect::Save(state) => {
-                if self.writer.as_ref().is_some_and(|writer| !writer.save(state)) {
+                if self.writer.as_ref().is_some_and(|writer| !writer.save(*state)) {
                     self.wake_next(Wake::Saved(Err("the previous write has not finished".to_owned())));
                 }
             }

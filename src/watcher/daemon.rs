@@ -566,7 +566,7 @@ impl Daemon {
             }
         }
         if self.persistence.wants_to_save(self.dispatcher.outbox.next_place()) {
-            effects.push(Effect::Save(self.coordinator.to_be_saved().clone()));
+            effects.push(Effect::Save(Box::new(self.coordinator.to_be_saved().clone())));
         }
         self.persistence.advance(now, &mut self.lines);
     }

@@ -209,7 +209,7 @@ impl Schedule {
                 let (opened, ends, connection) = (self.now, self.now + takes, (self.generation, self.up));
                 self.open_epoch = Some(OpenEpoch { opened, ends, connection, plan });
             }
-            Effect::Save(state) => self.save(state),
+            Effect::Save(state) => self.save(*state),
             Effect::SendLatestToPeers(message) => {
                 let after = self.within(50);
                 self.last_peer_message = Some(*message.clone());

@@ -81,12 +81,7 @@ pub(crate) fn build(
     details.possible_impact = possible_impact(alert, reported, assets.get(&group.key));
     details.quorum_incident = alert.quorum_incident().map(str::to_owned);
     details.well_since = alert.settled_since().map(|since| since.to_string());
-    let is_same_process = |peer: &PeerView| {
-        peer.answer == Answer::Member
-            && context.history.run_first_heard(&group.domain, peer.id) <= Some(alert.since)
-    };
-    details.kept_running =
-        is_resolved && details.quorum_incident.is_some() && peer.is_some_and(is_same_process);
+    details.kept_running = peer.is_some_and(|peer| has_kept_running(alert, group, peer, context));
     details.rule = result.and_then(|result| result.rule).map(str::to_owned);
     let cause = reported.and_then(CheckResult::topic);
     details.explain = (!is_resolved).then(|| explain_command(check.code, cause.as_deref()));
@@ -133,6 +128,14 @@ pub(crate) fn build(
     };
     fit(&mut event);
     Some(Outgoing::new(event.subject(context.prefix, alert.subject_name.as_str()), event, details))
+}
+
+/// Whether a resolved alert was about a server that was only unreachable during a lost quorum.
+fn has_kept_running(alert: &Alert, group: &GroupView, peer: &PeerView, context: &EventContext<'_>) -> bool {
+    !alert.is_open()
+        && alert.quorum_incident().is_some()
+        && peer.answer == Answer::Member
+        && context.history.run_first_heard(&group.domain, peer.id) <= Some(alert.since)
 }
 
 /// Returns the summary that a notification for this firing alert would have now.

@@ -197,7 +197,7 @@ pub enum Effect {
     /// Run an epoch. [`Wake::EpochEnded`] reports its end.
     OpenEpoch(Plan),
     /// Replace the content of the state file. [`Wake::Saved`] reports the result.
-    Save(ReplicatedState),
+    Save(Box<ReplicatedState>),
     /// Send this message to other watchers, replacing any earlier one that is still unsent. No result is
     /// reported.
     SendLatestToPeers(Box<PeerMessage>),

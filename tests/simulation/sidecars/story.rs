@@ -323,7 +323,7 @@ impl Story {
             Effect::OpenEpoch(plan) => self.schedule(who, after, Pending::Epoch(Box::new(plan), now)),
             Effect::Save(state) => {
                 let hangs = self.nodes[who].disk_hangs_until - self.now;
-                self.schedule(who, after.max(hangs), Pending::Write(state));
+                self.schedule(who, after.max(hangs), Pending::Write(*state));
             }
             Effect::SendLatestToPeers(message) => self.schedule(who, 0, Pending::SendLatestToPeers(message)),
             Effect::SendToPeers(messages) => self.schedule(who, after, Pending::SendToPeers(messages)),
