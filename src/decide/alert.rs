@@ -185,6 +185,8 @@ pub struct Alert {
     last_change: Option<u64>,
     /// The largest [`check::CheckResult::outage`] that has paged since the alert was opened or reopened.
     paged_outage: Option<u64>,
+    /// The latest outage, and since when it has had that size.
+    last_outage: Option<(u64, Stamp)>,
     attribution: attribution::AnnouncedAttribution,
     quorum_relation: QuorumRelation,
     /// Whether the alert is resolved, but its last event reported that the peer's replicas had not caught up.

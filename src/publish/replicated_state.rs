@@ -69,7 +69,7 @@ pub struct ReplicatedState {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<StateVersion>,
     /// When a watcher without any state began this one, in nanoseconds since 1970. It is absent, and so sorts
-    /// first, if that was a release before 2.0.0.
+    /// first, once the state has seen a quorum of servers restart, and in files of releases before 2.0.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin_ns: Option<i64>,
     /// For each earlier active watcher, the latest version that has been merged into this state.

@@ -262,6 +262,14 @@ impl Election {
         self.fit = fit;
     }
 
+    /// Records that our state knows the servers from before a restart. It can then show a loss itself, and must not
+    /// yield to an older state, which may never have seen the lost streams.
+    pub(crate) fn record_server_restart(&mut self) {
+        if self.replication.forget_origin() && self.role == Role::Active {
+            self.replication.renew();
+        }
+    }
+
     /// Records whether the server denies us permission for the watchers' subjects.
     pub fn set_denied(&mut self, denied: bool) {
         self.denied = denied;

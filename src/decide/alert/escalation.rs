@@ -10,21 +10,28 @@ use super::life::incident_id;
 use crate::base::stamp::Stamp;
 use crate::decide::check::{CheckResult, Severity};
 
-/// Once an outage has paged, a larger one pages only when the alert has had no event for this long. A full disk stops
+/// Once an outage has paged, a larger one pages only if the outage hadn't changed for this long. A full disk stops
 /// its streams one by one, as each is written to.
 const QUIET_MIN: Duration = Duration::from_secs(60);
+/// An outage that has stayed below its peak for this long pages when it grows again. A stream that flaps faster doesn't.
+const PEAK_FORGOTTEN_AFTER: Duration = Duration::from_secs(5 * 60);
 
 impl Alert {
     /// Starts a new incident if the outage is larger than any that has paged, so that a flapping stream pages once.
     /// Returns whether it did.
     pub(super) fn escalate(&mut self, result: &CheckResult, now: Stamp) -> bool {
         let Some(outage) = result.outage else { return false };
+        let (before, since) = self.last_outage.unwrap_or((outage, self.last_event_at));
+        self.last_outage = Some((outage, if outage == before { since } else { now }));
         let has_paged = self.is_open() && self.severity() == Severity::Critical;
         let Some(paged) = self.paged_outage.filter(|_| has_paged) else {
             self.paged_outage = Some(outage);
             return false;
         };
-        if outage <= paged || (paged > 0 && now.since(self.last_event_at) < QUIET_MIN) {
+        if outage == before && outage < paged && now.since(since) >= PEAK_FORGOTTEN_AFTER {
+            self.paged_outage = Some(outage);
+        }
+        if outage <= paged || (paged > 0 && now.since(since) < QUIET_MIN) {
             return false;
         }
         let earlier = std::mem::replace(&mut self.incident, incident_id(&self.identity, now));

@@ -69,6 +69,7 @@ impl Alert {
             announced_causes: Vec::new(),
             last_change: None,
             paged_outage: None,
+            last_outage: None,
             attribution: AnnouncedAttribution::default(),
             quorum_relation: QuorumRelation::Unpaged,
             awaits_replicas: false,

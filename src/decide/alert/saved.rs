@@ -250,6 +250,7 @@ impl SavedAlert {
             announced_causes: self.told_of,
             last_change: None,
             paged_outage: self.paged_outage,
+            last_outage: None,
             attribution: AnnouncedAttribution::new(self.attribution.filter(Attribution::is_within_bounds)),
             quorum_relation: QuorumRelation::Unpaged,
             awaits_replicas: self.awaits_replicas && self.state == State::Resolved,

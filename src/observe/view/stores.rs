@@ -107,6 +107,9 @@ impl PeerStore {
 #[derive(Clone, Debug, Default)]
 struct GroupStores {
     members: BTreeMap<PeerId, PeerStore>,
+    /// The first server ID that this watcher knew for each peer. Older records that arrive later don't replace it,
+    /// because the watcher's inventory is no older than this.
+    first_runs: BTreeMap<PeerId, Name>,
     /// The time since which the group has had a leader while a quorum of its peers has empty stores after a
     /// restart.
     empty_since: Option<Stamp>,
@@ -115,35 +118,44 @@ struct GroupStores {
 
 /// The store usage of each meta group's peers, and any loss of all its streams, by group key.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stores(BTreeMap<Name, GroupStores>);
+pub(crate) struct Stores {
+    groups: BTreeMap<Name, GroupStores>,
+    /// Whether a quorum of any group has restarted since this watcher's records began.
+    pub(crate) span_a_restart: bool,
+}
 
 impl Stores {
     /// Records each peer's store usage and checks whether a group has lost all its streams.
     pub(crate) fn update(&mut self, view: &ClusterView) {
-        if self.0.len() > view.groups.len() {
-            self.0.retain(|key, _| view.group(key).is_some());
+        if self.groups.len() > view.groups.len() {
+            self.groups.retain(|key, _| view.group(key).is_some());
         }
         for group in &view.groups {
-            let known = self.0.entry(group.key.clone()).or_default();
+            let known = self.groups.entry(group.key.clone()).or_default();
             known.follow_members(group);
+            self.span_a_restart |= known.has_quorum_restarted(group);
             known.forget_deleted_streams(group);
             known.follow_loss(group, view.epoch.closed);
         }
     }
 
     pub(super) fn members(&self, group: &Name) -> Option<&BTreeMap<PeerId, PeerStore>> {
-        Some(&self.0.get(group)?.members)
+        Some(&self.groups.get(group)?.members)
     }
 
     /// Restores the peers' saved store usage.
     pub(super) fn restore(&mut self, group: &Name, members: BTreeMap<PeerId, PeerStore>) {
-        self.0.entry(group.clone()).or_default().members.extend(members);
+        let known = self.groups.entry(group.clone()).or_default();
+        for (peer, member) in members {
+            known.first_runs.entry(peer).or_insert_with(|| member.run.clone());
+            known.members.insert(peer, member);
+        }
     }
 
     /// Restores the loss of a group's streams from its open alert, unless this watcher already tracks that
     /// loss.
     pub(crate) fn resume_loss(&mut self, group: &Name, since: Stamp, bytes: Option<u64>) {
-        let loss = &mut self.0.entry(group.clone()).or_default().loss;
+        let loss = &mut self.groups.entry(group.clone()).or_default().loss;
         if loss.as_ref().is_none_or(|loss| loss.is_over) {
             *loss = Some(LostStores { since, bytes, evidence: LossEvidence::OpenAlert, is_over: false });
         }
@@ -158,7 +170,7 @@ impl Stores {
         before: Option<StoreUsage>,
         now: Stamp,
     ) {
-        let known = self.0.entry(group.clone()).or_default();
+        let known = self.groups.entry(group.clone()).or_default();
         if known.loss.as_ref().is_none_or(|loss| loss.since.wall_ns() < restart_ns) {
             known.record_loss(before.map(|it| it.bytes), LossEvidence::NoSurvivor(before), now);
         }
@@ -166,7 +178,7 @@ impl Stores {
 
     /// Returns the most recent case in which this group lost all its streams.
     pub(crate) fn loss(&self, group: &Name) -> Option<&LostStores> {
-        self.0.get(group)?.loss.as_ref()
+        self.groups.get(group)?.loss.as_ref()
     }
 }
 
@@ -175,12 +187,21 @@ impl GroupStores {
         // Without a leader, the view may omit a peer that has not started yet, so keep its entry.
         let may_come = !group.led && self.members.len() <= MESH_MAX;
         self.members.retain(|id, _| may_come || group.peer(*id).is_some());
+        self.first_runs.retain(|id, _| self.members.contains_key(id));
         for (peer, stored) in group.peers.iter().filter_map(|peer| Some((peer, StoreUsage::of(peer)?))) {
+            self.first_runs.entry(peer.id).or_insert_with(|| peer.server_id.clone());
             let was_restarted = |last: &&PeerStore| last.is_emptied || last.run != peer.server_id;
             let before = self.members.get(&peer.id).filter(was_restarted).filter(|_| stored.streams == 0);
             let (is_emptied, stored) = before.map_or((false, stored), |before| (true, before.stored));
             self.members.insert(peer.id, PeerStore { run: peer.server_id.clone(), stored, is_emptied });
         }
+    }
+
+    fn has_quorum_restarted(&self, group: &GroupView) -> bool {
+        let has_restarted = |peer: &&PeerView| {
+            peer.load.is_some() && self.first_runs.get(&peer.id).is_some_and(|run| *run != peer.server_id)
+        };
+        group.quorum.is_some_and(|quorum| group.peers.iter().filter(has_restarted).count() as u64 >= quorum)
     }
 
     /// A peer also comes back empty if the last stream was deleted while it was down. That is certain once every

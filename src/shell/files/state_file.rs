@@ -159,6 +159,8 @@ pub struct StateFile {
     path: PathBuf,
     /// Dropping it releases the lock. `None` if the disk was failing, in which case each write tries to take it.
     lock: Option<File>,
+    /// Whether the disk failed to read the file, which must then be kept instead of overwritten.
+    is_unread: bool,
 }
 
 /// The handle of the thread that writes the state file.
@@ -182,13 +184,15 @@ impl StateFile {
         let claimed = disk::within(disk::OPEN_TIMEOUT, move || claim(&own));
         let failure = match claimed.unwrap_or_else(|| Err(ClaimError::Disk(disk::NOT_RESPONDING.to_owned())))
         {
-            Ok((lock, held)) => return Ok(Some((Self { path: path.clone(), lock: Some(lock) }, held))),
+            Ok((lock, held)) => {
+                return Ok(Some((Self { path: path.clone(), lock: Some(lock), is_unread: false }, held)));
+            }
             Err(ClaimError::Mistake(failure)) if is_required => return Err(failure),
             Err(ClaimError::Mistake(failure)) => failure,
             Err(ClaimError::Disk(why)) => {
                 // A container with a read-only file system never has a file at the default path.
-                if let Some(opened) = Self::read_only(path).filter(|(_, held)| is_required || held.is_some())
-                {
+                let opened = Self::read_only(path);
+                if is_required || opened.0.is_unread || opened.1.is_some() {
                     let hint = "repair the disk. The file is written again as soon as that works";
                     tracing::warn!(
                         hint,
@@ -210,16 +214,19 @@ impl StateFile {
         let path = companion_of(&self.path, name);
         if self.lock.is_some() {
             Self::open(&StateLocation::IfPossible(path)).ok()?
+        } else if self.is_unread {
+            // Each attempt on a hung disk would delay the start further.
+            Some((Self { path, lock: None, is_unread: true }, None))
         } else {
-            Self::read_only(&path)
+            Some(Self::read_only(&path))
         }
     }
 
-    /// Reads what it can from a disk that doesn't accept writes. Returns `None` if reading hangs too.
-    fn read_only<T: Persistent>(path: &Path) -> Option<(Self, Option<T>)> {
+    /// Reads what it can from a disk that doesn't accept writes.
+    fn read_only<T: Persistent>(path: &Path) -> (Self, Option<T>) {
         let own = path.to_owned();
-        let held = disk::within(disk::OPEN_TIMEOUT, move || read(&own).ok().flatten())?;
-        Some((Self { path: path.to_owned(), lock: None }, held))
+        let held = disk::within(disk::OPEN_TIMEOUT, move || read(&own).ok()).flatten();
+        (Self { path: path.to_owned(), lock: None, is_unread: held.is_none() }, held.flatten())
     }
 
     /// Returns the path of the file.
@@ -237,7 +244,7 @@ impl StateFile {
         let (woken, wakes) = sync_channel::<()>(1);
         let newest = Arc::new(Mutex::new(None));
         let unsynced = Arc::new(AtomicU64::new(0));
-        let Self { path, mut lock } = self;
+        let Self { path, mut lock, is_unread } = self;
         // This thread syncs the latest state file to disk, in case the host crashes. It is separate so that
         // writes never wait for `fsync`.
         let (file, failed) = (newest.clone(), unsynced.clone());
@@ -252,8 +259,8 @@ impl StateFile {
         let write = move || {
             for state in waiting {
                 if lock.is_none() {
-                    match claim::<T>(&path) {
-                        Ok((claimed, _)) => lock = Some(claimed),
+                    match claim_late::<T>(&path, is_unread) {
+                        Ok(claimed) => lock = Some(claimed),
                         Err(error) => {
                             saved(Err(error.to_string()));
                             continue;
@@ -326,6 +333,20 @@ fn claim<T: Persistent>(path: &Path) -> Result<(File, Option<T>), ClaimError> {
     };
     remove_leftovers(path).map_err(failed)?;
     Ok((lock, held))
+}
+
+/// Locks the file once its disk has recovered. If the process had to start without the saved state, keeps a copy.
+fn claim_late<T: Persistent>(path: &Path, is_unread: bool) -> Result<File, ClaimError> {
+    let (lock, held) = claim::<T>(path)?;
+    if is_unread && held.is_some() {
+        let aside = set_aside(path).map_err(|error| ClaimError::Disk(reason(&error)))?;
+        tracing::error!(
+            file = %path.display(),
+            kept_as = %aside.display(),
+            "the state file couldn't be read at startup. It has been moved aside, and {}", T::SET_ASIDE
+        );
+    }
+    Ok(lock)
 }
 
 impl<T> StateWriter<T> {

@@ -285,6 +285,9 @@ impl Coordinator {
         let cannot_publish =
             self.alerts_disconnected_since.is_some_and(|since| now.since(since) > ALERTS_DISCONNECTED_MAX);
         let sees_servers = self.blind_epochs < BLIND_EPOCHS && !self.stuck && !cannot_publish;
+        if pipeline.history().stores.span_a_restart {
+            self.election.record_server_restart();
+        }
         let role = self.election.tick(sees_servers, now);
         if self.election.is_isolated(now) {
             let hint = "a server or gateway is not forwarding their messages, or the connection \

@@ -102,7 +102,9 @@ impl Election {
     /// Chooses this active watcher's standbys. If it can't poll, publish or save its state, it resigns
     /// instead, provided that a standby is working.
     pub(super) fn lead(&mut self, now: Stamp) {
-        if !(self.sees_servers && self.fit) && self.others.has_working_standby(!self.sees_servers) {
+        if !(self.sees_servers && self.fit)
+            && self.others.has_working_standby(!self.sees_servers, self.replication.origin_ns())
+        {
             self.resign(now);
             return;
         }

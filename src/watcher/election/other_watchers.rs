@@ -24,6 +24,7 @@ struct OtherWatcher {
     server: String,
     sees_servers: bool,
     unfit: bool,
+    origin_ns: Option<i64>,
     /// When the watcher last reported that it sees no servers.
     blind_at: Option<Stamp>,
     started_ns: i64,
@@ -61,6 +62,7 @@ impl OtherWatchers {
             server: message.server.clone(),
             sees_servers: message.sees_servers && blind_at.is_none(),
             unfit: message.unfit,
+            origin_ns: message.origin_ns,
             blind_at,
             started_ns: message.started_ns,
             interval_ms: message.interval_ms,
@@ -97,10 +99,14 @@ impl OtherWatchers {
         });
     }
 
-    /// Whether any standby reports that it sees the servers. If `or_unfit` is set, this includes standbys
-    /// that can't save their state or have no publish permission.
-    pub(super) fn has_working_standby(&self, or_unfit: bool) -> bool {
-        let works = |other: &OtherWatcher| other.sees_servers || (or_unfit && other.unfit);
+    /// Whether a standby that sees the servers can replace us. If we don't see them (`is_blind`), any such standby
+    /// will do. Otherwise it must be able to save and publish, and must not still hold a state that began after ours,
+    /// or we would take over from it again at once.
+    pub(super) fn has_working_standby(&self, is_blind: bool, origin_ns: Option<i64>) -> bool {
+        let works = |other: &OtherWatcher| match is_blind {
+            true => other.sees_servers || other.unfit,
+            false => other.sees_servers && other.origin_ns <= origin_ns,
+        };
         let mut standbys = self.named.iter().filter_map(|(name, _)| self.by_instance.get(name));
         standbys.any(|other| other.role == Role::Standby && works(other))
     }

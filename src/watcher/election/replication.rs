@@ -99,6 +99,11 @@ impl Replication {
         self.version().is_some() && self.state.origin_ns < origin_ns && is_recent
     }
 
+    /// Stops treating our state as a newcomer's. Returns whether it was one.
+    pub(super) fn forget_origin(&mut self) -> bool {
+        self.state.origin_ns.take().is_some()
+    }
+
     pub(super) fn includes(&self, version: &StateVersion) -> bool {
         self.state.includes(version)
     }

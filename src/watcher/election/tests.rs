@@ -520,3 +520,18 @@ fn active_watcher_with_state_outbids_newcomers_once() {
     assert_eq!(role_beside(&mut watcher, Some(at(0).wall_ns()), 2_000), Role::Active);
     assert_eq!((watcher.version().unwrap().term, watcher.to_be_saved().origin_ns), (8, Some(0)));
 }
+
+#[test]
+fn unfit_watcher_resigns_only_once_a_newcomer_has_its_state() {
+    let mut watcher = restarted(Some(0));
+    assert_eq!(pass(&mut watcher, 0, 2_000), Role::Active);
+    watcher.set_fit(false);
+    for (origin_ns, from, resigns) in [(Some(at(0).wall_ns()), 2_000, false), (Some(0), 5_000, true)] {
+        for millis in (from..from + 3_000).step_by(500) {
+            let standby = PeerMessage { role: Role::Standby, origin_ns, ..active_message("a", 1) };
+            watcher.receive(standby, at(millis));
+            pass(&mut watcher, millis, millis + 450);
+        }
+        assert_eq!(watcher.take_notices().contains(&Notice::Resigned), resigns);
+    }
+}

@@ -41,6 +41,33 @@ async fn new_sidecars_do_not_displace_a_watcher_with_state() {
     }
 }
 
+/// The newer state could show a loss in that restart, while the older one may never have seen the streams.
+#[tokio::test]
+async fn stale_state_does_not_displace_a_watcher_that_saw_the_servers_restart() {
+    let mut cluster = Cluster::start(three_servers()).await.unwrap();
+    let mut stale = watcher(&cluster, "stale", &cluster.urls(), &[]);
+    wait_for_file(&cluster, "stale.state", "origin_ns").await;
+    stale.kill().unwrap();
+    create_stream(&cluster, "s1", "ORDERS", 20).await;
+    let mut watch = subscribe(&cluster, "s1").await;
+    let _recent = watcher(&cluster, "recent", &cluster.url("s1"), &[]);
+    for server in ["s2", "s3"] {
+        watch.expect_heartbeat("a healthy system", |beat| beat.calm).await;
+        cluster.kill(server).unwrap();
+        watch.expect_heartbeat("an outage", |beat| !beat.active.is_empty()).await;
+        cluster.boot(server).unwrap();
+    }
+    watch.expect_heartbeat("a healthy system", |beat| beat.calm).await;
+
+    stale.restart().unwrap();
+    for _ in 0..5 {
+        assert_eq!(
+            watch.expect_heartbeat("both watchers", |beat| beat.watchers == 2).await.speaker,
+            "recent"
+        );
+    }
+}
+
 /// With `--inventory 2s`, an inventory is old after 4 seconds instead of 10 minutes.
 #[tokio::test]
 async fn total_loss_of_a_site_pages_after_a_long_outage_and_a_takeover() {

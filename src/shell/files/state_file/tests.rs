@@ -43,6 +43,20 @@ fn state_survives_restart() {
 }
 
 #[test]
+fn state_that_the_disk_could_not_read_is_kept_when_it_recovers() {
+    for is_unread in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let (state, _) = open(&location(&dir));
+        let path = state.path().to_owned();
+        assert_eq!(save(state), Ok(()));
+        assert_eq!(save(StateFile { path: path.clone(), lock: None, is_unread }), Ok(()));
+        let kept = read::<ReplicatedState>(&companion_of(&path, "set-aside-1")).unwrap();
+        assert_eq!(kept, is_unread.then(saved_state));
+        assert_eq!(open(&location(&dir)).1, Some(saved_state()));
+    }
+}
+
+#[test]
 fn second_watcher_cannot_lock_file() {
     let dir = tempfile::tempdir().unwrap();
     let (_state, _) = open(&location(&dir));

@@ -314,6 +314,33 @@ fn streams_that_stop_in_quick_succession_page_again_only_once() {
 }
 
 #[test]
+fn outage_pages_again_below_a_peak_that_has_passed() {
+    let streams = ["A", "B", "C"];
+    let mut watcher = Watcher::new(FakeCluster::new(3, &streams.map(|stream| (stream, &[3_u8][..]))));
+    watcher.run(3);
+    watcher.errors = streams.map(|stream| (3, stream, NO_SPACE)).to_vec();
+    assert_eq!(new_pages(&watcher.run(100)).len(), 1);
+    for (recovered_for, pages) in [(200, 0), (400, 1)] {
+        watcher.errors.truncate(1);
+        assert_eq!(new_pages(&watcher.run(recovered_for)).len(), 0);
+        watcher.errors.push((3, "B", NO_SPACE));
+        assert_eq!(new_pages(&watcher.run(100)).len(), pages, "{recovered_for} s");
+    }
+}
+
+#[test]
+fn frequent_reminders_do_not_hide_a_larger_outage() {
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[("A", &[3]), ("B", &[3])]));
+    let life = AlertRules { remind: Duration::from_secs(30), ..AlertRules::default() };
+    watcher.pipeline = Pipeline::new(Settings { life, ..watcher.pipeline.settings().clone() });
+    watcher.run(3);
+    for stream in ["A", "B"] {
+        watcher.errors.push((3, stream, NO_SPACE));
+        assert_eq!(new_pages(&watcher.run(150)).len(), 1, "{stream}");
+    }
+}
+
+#[test]
 fn crash_beside_a_write_error_pages_only_for_the_crash() {
     let mut watcher = healthy_watcher();
     watcher.errors = vec![(2, "R3", NO_SPACE)];
