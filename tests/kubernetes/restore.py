@@ -39,10 +39,11 @@ async def run_on(site, commands):
 
 
 async def create_claim(site):
-    """No volume controller is running, so the claim is created already bound."""
+    """Reserves the volume for the claim, or Kubernetes could bind it to a watcher's claim in another site."""
     modes, size = {"accessModes": ["ReadWriteOnce"]}, {"storage": "1Gi"}
     metadata = {"name": site.name, "annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
     volume = modes | {"capacity": size, "hostPath": {"path": str(site.folder / SERVER)}}
+    volume["claimRef"] = {"namespace": site.name, "name": site.name}
     claim = modes | {"resources": {"requests": size}, "volumeName": site.name}
     for path, spec in (("persistentvolumes", volume), (f"namespaces/{site.name}/persistentvolumeclaims", claim)):
         await site.plane.api("POST", f"/api/v1/{path}", {"metadata": metadata, "spec": spec})
