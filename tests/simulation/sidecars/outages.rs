@@ -196,19 +196,14 @@ impl Trial {
     }
 }
 
-/// Runs random outages. Most hit the same server, so that mistaking a planned stop for a crash soon shows up
-/// as a false crash loop.
+/// Runs up to four random outages. Most hit the same server, so that mistaking a planned stop for a crash soon
+/// shows up as a false crash loop.
 fn random_trial(seed: u64) -> Trial {
-    random_trial_of(seed, "s1")
-}
-
-/// Runs up to four random outages. Most hit the server `usual`, and the rest hit s2.
-fn random_trial_of(seed: u64, usual: &str) -> Trial {
     let mut trial = Trial::new(seed, 1 + seed as usize % 5);
     trial.has_watcher_faults = true;
     for _ in 0..4 {
         let random = &mut trial.story.random;
-        let server = if random.one_in(6) { "s2" } else { usual };
+        let server = if random.one_in(6) { "s2" } else { "s1" };
         let (is_announced, lasts) = match random.below(5) {
             0 => (true, GRACE + 16_000),
             1 | 2 => (true, 8_000 + random.below(6_000) as i64),

@@ -288,15 +288,22 @@ fn takeover_does_not_invent_server_restart() {
     super::random_trial(11).assert_promises_kept();
 }
 
-/// With seed 34, all watchers die just as a crashed server returns. That crash must still be counted: in the
-/// second run, it is the server's third and completes a crash loop.
+/// All watchers die just as a crashed server returns. Each crash must still be counted, so that the third completes
+/// a crash loop.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn server_crash_count_survives_restart_of_all_watchers() {
-    super::random_trial(34).assert_promises_kept();
-    let mut trial = super::random_trial_of(34, "s2");
-    assert!(trial.third_crash().is_some());
-    trial.assert_promises_kept();
+    for watchers in [2, 3, 5] {
+        let mut trial = Trial::new(34, watchers);
+        for _ in 0..3 {
+            trial.down("s2", false);
+            trial.pass(5_000);
+            trial.blackout(Trial::up);
+            trial.pass(8_000);
+        }
+        assert!(trial.third_crash().is_some());
+        trial.assert_promises_kept();
+    }
 }
 
 #[test]
