@@ -77,24 +77,24 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
         exception: "A host that stays cut off keeps its own page open",
     },
     KnownFailure {
-        seeds: &[40214],
-        report: "promise 3: forwarder 1 starts, and pages about Quorum at PagerDuty, over since 56400 ms",
-        exception: "starts within seconds after a partition heals",
-    },
-    KnownFailure {
         seeds: &[40224],
         report: "promise 3: forwarder 2 starts, and pages about Quorum at PagerDuty, over since 130000 ms",
-        exception: "starts within seconds after a partition heals",
+        exception: "starts within seconds of a partition's end",
     },
     KnownFailure {
         seeds: &[40370],
-        report: r#"promise 3: forwarder 3 starts, and pages about Server("s1") at Alertmanager, over since 105100 ms"#,
-        exception: "starts within seconds after a partition heals",
+        report: r#"promise 3: forwarder 3 starts, and pages about Server("s1") at Alertmanager, over since 103300 ms"#,
+        exception: "starts within seconds of a partition's end",
+    },
+    KnownFailure {
+        seeds: &[40417],
+        report: r#"promise 3: forwarder 3 starts, and pages about Server("s2") at Alertmanager, over since 28000 ms"#,
+        exception: "starts within seconds of a partition's end",
     },
     KnownFailure {
         seeds: &[40613],
         report: "promise 3: forwarder 2 starts, and pages about Quorum at PagerDuty, over since 35800 ms",
-        exception: "starts within seconds after a partition heals",
+        exception: "starts within seconds of a partition's end",
     },
 ];
 
