@@ -75,12 +75,12 @@ def rule(deploy):
 
 
 def compose(folder, document):
-    """Every file that a container sees is there, and every service has an image."""
+    """Every file or named volume that a container sees is there, and every service has an image."""
     for name, service in document["services"].items():
         assert service["image"], name
         for volume in service.get("volumes", ()):
             path = volume.split(":")[0]
-            assert (folder / path).is_file(), f"{name}: there is no {path}"
+            assert path in document.get("volumes", ()) or (folder / path).is_file(), f"{name}: there is no {path}"
     print(f"checked: a compose file with the services {', '.join(document['services'])}")
 
 
