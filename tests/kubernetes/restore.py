@@ -41,7 +41,7 @@ async def run_on(site, commands):
 async def create_claim(site):
     """Reserves the volume for the claim, or Kubernetes could bind it to a watcher's claim in another site."""
     modes, size = {"accessModes": ["ReadWriteOnce"]}, {"storage": "1Gi"}
-    metadata = {"name": site.name, "annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
+    metadata = {"name": site.name}
     volume = modes | {"capacity": size, "hostPath": {"path": str(site.folder / SERVER)}}
     volume["claimRef"] = {"namespace": site.name, "name": site.name}
     claim = modes | {"resources": {"requests": size}, "volumeName": site.name}
