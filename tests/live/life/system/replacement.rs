@@ -30,7 +30,11 @@ impl System {
         self.start_watchers("").await;
         self.restart_forwarder().await;
         let (code, report) = run_json(&self.urls(), ADMIN, "doctor --system prod --state none").await;
-        assert_eq!(code, 0, "{report:#}");
+        // The test's administrator is unrestricted, which must be the only warning.
+        let items = report["items"].as_array().unwrap().iter();
+        let problems: Vec<_> = items.filter(|it| it["outcome"] != "ok" && it["outcome"] != "note").collect();
+        assert_eq!((code, problems.len()), (1, 1), "{report:#}");
+        assert!(problems[0]["text"].as_str().unwrap().contains("may remove servers"), "{report:#}");
     }
 
     /// Restarts the site's servers one at a time, with the addresses of the new hub.
