@@ -187,6 +187,8 @@ pub struct Alert {
     paged_outage: Option<u64>,
     /// The latest outage, and since when it has had that size.
     last_outage: Option<(u64, Stamp)>,
+    /// When the outage was first larger than `paged_outage`.
+    outgrown_at: Option<Stamp>,
     attribution: attribution::AnnouncedAttribution,
     quorum_relation: QuorumRelation,
     /// Whether the alert is resolved, but its last event reported that the peer's replicas had not caught up.

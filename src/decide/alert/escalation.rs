@@ -13,6 +13,8 @@ use crate::decide::check::{CheckResult, Severity};
 /// Once an outage has paged, a larger one pages only if the outage hadn't changed for this long. A full disk stops
 /// its streams one by one, as each is written to.
 const QUIET_MIN: Duration = Duration::from_secs(60);
+/// An outage that never stops changing pages this long after it first outgrew the last page.
+const DELAY_MAX: Duration = Duration::from_secs(5 * 60);
 /// An outage that has stayed below its peak for this long pages when it grows again. A stream that flaps faster doesn't.
 const PEAK_FORGOTTEN_AFTER: Duration = Duration::from_secs(5 * 60);
 
@@ -25,15 +27,20 @@ impl Alert {
         self.last_outage = Some((outage, if outage == before { since } else { now }));
         let has_paged = self.is_open() && self.severity() == Severity::Critical;
         let Some(paged) = self.paged_outage.filter(|_| has_paged) else {
-            self.paged_outage = Some(outage);
+            (self.paged_outage, self.outgrown_at) = (Some(outage), None);
             return false;
         };
         if outage == before && outage < paged && now.since(since) >= PEAK_FORGOTTEN_AFTER {
             self.paged_outage = Some(outage);
         }
-        if outage <= paged || (paged > 0 && now.since(since) < QUIET_MIN) {
+        if outage <= paged {
             return false;
         }
+        let outgrown_at = *self.outgrown_at.get_or_insert(now);
+        if paged > 0 && now.since(since) < QUIET_MIN && now.since(outgrown_at) < DELAY_MAX {
+            return false;
+        }
+        self.outgrown_at = None;
         let earlier = std::mem::replace(&mut self.incident, incident_id(&self.identity, now));
         self.record_merged(earlier);
         // Alertmanager knows no incidents, and tells the two pages apart by their `flaps` label.

@@ -70,6 +70,7 @@ impl Alert {
             last_change: None,
             paged_outage: None,
             last_outage: None,
+            outgrown_at: None,
             attribution: AnnouncedAttribution::default(),
             quorum_relation: QuorumRelation::Unpaged,
             awaits_replicas: false,

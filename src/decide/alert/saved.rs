@@ -251,6 +251,7 @@ impl SavedAlert {
             last_change: None,
             paged_outage: self.paged_outage,
             last_outage: None,
+            outgrown_at: None,
             attribution: AnnouncedAttribution::new(self.attribution.filter(Attribution::is_within_bounds)),
             quorum_relation: QuorumRelation::Unpaged,
             awaits_replicas: self.awaits_replicas && self.state == State::Resolved,

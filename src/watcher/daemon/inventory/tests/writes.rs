@@ -314,6 +314,21 @@ fn streams_that_stop_in_quick_succession_page_again_only_once() {
 }
 
 #[test]
+fn outage_that_keeps_growing_pages_again_within_five_minutes() {
+    let streams: Vec<String> = (0..14).map(|number| format!("S{number}")).collect();
+    let streams: Vec<&str> = streams.into_iter().map(|name| &*name.leak()).collect();
+    let placed: Vec<_> = streams.iter().map(|stream| (*stream, &[3_u8][..])).collect();
+    let mut watcher = Watcher::new(FakeCluster::new(3, &placed));
+    watcher.run(3);
+    let mut pages = Vec::new();
+    for stream in streams {
+        watcher.errors.push((3, stream, NO_SPACE));
+        pages.push(new_pages(&watcher.run(30)).len());
+    }
+    assert_eq!((pages[..10].iter().sum::<usize>(), pages[10..].iter().sum::<usize>()), (1, 1), "{pages:?}");
+}
+
+#[test]
 fn outage_pages_again_below_a_peak_that_has_passed() {
     let streams = ["A", "B", "C"];
     let mut watcher = Watcher::new(FakeCluster::new(3, &streams.map(|stream| (stream, &[3_u8][..]))));
