@@ -5,6 +5,7 @@ use std::path::Path;
 
 use metawatch::alert::{Reason, State};
 
+use super::digest::Digest;
 use crate::simulation::player::played;
 use crate::support::Random;
 
@@ -40,6 +41,7 @@ fn domain_rename_opens_one_incident_per_server_stop() {
         let ((old, new, key), size) = (changes[seed % 3], [3, 5][seed % 2]);
         let script = roll(size, old, new, &mut Random::new(seed as u64));
         let played = played(Path::new("a roll"), &script);
+        Digest::new("domains", seed as u64).add_events(&played.events);
         let (events, story) = (|| played.events.iter().map(|outgoing| &outgoing.event), &played.written);
         let incidents: BTreeSet<_> = events().map(|event| &event.incident).collect();
         let recovered = events().filter(|event| event.reason == Reason::Recovered).count();

@@ -8,12 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
+use super::digest::{Digest, payload};
 use super::seeds;
 use crate::base::name::PeerId;
 use crate::decide::stop_gate::fixture::{answer, gather};
 use crate::decide::stop_gate::{GateDecision, GateRequest, Safety, StopRequest};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::support::{Random, print_line};
+use crate::tools::stop_report::StopReport;
 
 /// The first tokens of the subjects. No consumer filters on `debug`.
 const TOPICS: [&str; 3] = ["order", "mail", "debug"];
@@ -337,7 +339,9 @@ fn only_documented_gaps_go_undetected() {
         for seed in seeds(15, 600) {
             let mut random = Random::new(seed);
             let queue = Queue::random(&mut random);
-            let outcome = queue.judge(strict, &queue.ok_to_stop(strict, &mut random));
+            let result = queue.ok_to_stop(strict, &mut random);
+            Digest::new("gaps", seed).add(|| payload(&StopReport::new(&StopRequest::default(), &result)));
+            let outcome = queue.judge(strict, &result);
             *counts.entry(outcome).or_insert(0) += 1;
             if outcome >= Outcome::FalseOk {
                 wrong.push(format!("seed {seed}, strict {strict}: {outcome:?} for {queue:?}"));

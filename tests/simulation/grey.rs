@@ -10,6 +10,7 @@ use std::path::Path;
 use metawatch::check::Severity;
 use metawatch::event::AlertEvent;
 
+use super::digest::Digest;
 use crate::simulation::player::{describe_event, played};
 use crate::support::{Random, texts};
 
@@ -71,6 +72,7 @@ impl Story {
 
     fn play(&self) -> Outcome {
         let played = played(Path::new("a grey failure"), &self.script);
+        Digest::new("grey", self.seed).add_events(&played.events);
         let events: Vec<AlertEvent> = played
             .events
             .iter()

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod digest;
 mod domains;
 mod election;
 mod gaps;

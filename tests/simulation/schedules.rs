@@ -23,6 +23,7 @@ use metawatch::replicated_state::ReplicatedState;
 use metawatch::rules::Rules;
 use metawatch::stamp::Stamp;
 
+use super::digest::Digest;
 use super::{number, seeds};
 use crate::decide::impact::InventoryOptions;
 use crate::support::Random;
@@ -70,6 +71,7 @@ struct OpenEpoch {
 /// The watcher's simulated environment, and everything that the watcher has output.
 struct Schedule {
     seed: u64,
+    digest: Digest,
     random: Random,
     daemon: Daemon,
     options: Options,
@@ -124,6 +126,7 @@ impl Schedule {
             Options { settings, system: None, mode, shared, timeout, persistent, peer_limit: 1 << 20 };
         Self {
             seed,
+            digest: Digest::new("schedules", seed),
             random,
             daemon: start(&options, None, 0),
             options,
@@ -173,6 +176,7 @@ impl Schedule {
 
     fn process(&mut self, input: Input) {
         let outputs = self.daemon.process(input, stamp(self.now));
+        self.digest.add_outputs(self.now, &self.daemon, &outputs);
         let opens = outputs.iter().any(|output| matches!(output, Output::Effect(Effect::OpenEpoch(_))));
         let due = self.open_epoch.is_none() && self.now - self.opened >= INTERVAL && !self.leaving;
         assert!(

@@ -8,6 +8,7 @@ use metawatch::election::{Audience, Election, Notice, PeerMessage, Role, StateUp
 use metawatch::replicated_state::ReplicatedState;
 use metawatch::stamp::Stamp;
 
+use crate::simulation::digest::{Digest, payload};
 use crate::support::Random;
 
 const START: i64 = 1_795_380_222_000;
@@ -28,6 +29,7 @@ pub(crate) struct Watcher {
 
 /// A simulated set of watchers and the network between them.
 pub(crate) struct Fleet {
+    digest: Digest,
     pub(crate) now: i64,
     pub(crate) order: u64,
     pub(crate) random: Random,
@@ -51,6 +53,7 @@ pub(crate) fn stamp(now: i64) -> Stamp {
 impl Fleet {
     pub(crate) fn new(seed: u64, count: usize, within: i64) -> Self {
         let mut fleet = Self {
+            digest: Digest::new("election", seed),
             now: 0,
             order: 0,
             random: Random::new(seed),
@@ -104,6 +107,7 @@ impl Fleet {
         let sender = &self.watchers[from];
         let (side, server) = (sender.side, sender.server);
         let message = PeerMessage { server: format!("s{server}"), ..message };
+        self.digest.add(|| serde_json::json!([self.now, payload(&message)]));
         let message = std::rc::Rc::new(message);
         for to in 0..self.watchers.len() {
             let recipient = &self.watchers[to];

@@ -10,13 +10,16 @@ use crate::decide::stop_gate::{
     EvidenceCollector, GateDecision, GateEvidence, GateRequest, StopRequest, WatcherResponse,
 };
 use crate::observe::asset_snapshot::{AssetSnapshot, HealthCheck, Sample, TargetServer};
+use crate::simulation::digest::Digest;
 use crate::tools::stop_report::StopReport;
 
 /// Runs `ok-to-stop` against the simulated system, and returns its `--format json` output.
 pub(super) fn ok_to_stop(system: &mut System, stop: &StopRequest) -> Value {
     let decision = evidence(system, stop).map(|evidence| evidence.decision(stop).decided_at(system.stamp()));
     let decision = decision.unwrap_or_else(|| GateDecision::cannot_tell("no reply".to_owned()));
-    json!(StopReport::new(stop, &decision))
+    let report = json!(StopReport::new(stop, &decision));
+    Digest::new("gate", system.seed).add(|| report.clone());
+    report
 }
 
 pub(super) fn evidence(system: &mut System, stop: &StopRequest) -> Option<GateEvidence> {

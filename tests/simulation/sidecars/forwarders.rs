@@ -108,6 +108,7 @@ impl Story {
             }
             forward.handle_timeout(now);
             while let Some(post) = forward.poll_post(now) {
+                self.digest.add_post(self.now, &post);
                 let (receiver, mut answer) = (post.receiver, Answer::None("timed out".to_owned()));
                 if *reaches_pagers {
                     self.pagers.receive(post, forward.is_already_over(receiver), self.now);

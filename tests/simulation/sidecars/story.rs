@@ -17,6 +17,7 @@ use super::forwarders::{Forwarder, Message, Pagers};
 use super::node::{Node, NodeOptions, Pending, stamp};
 use super::stalls::Partition;
 use super::{INTERVAL, SERVERS, TICK, promises};
+use crate::simulation::digest::Digest;
 use crate::simulation::model::{Group, PeerRow, ReplyMode, World, server};
 use crate::support::Random;
 use crate::watcher::daemon::{Input, Output};
@@ -31,6 +32,7 @@ pub(super) struct Fault {
 
 pub(super) struct Story {
     pub(super) seed: u64,
+    pub(super) digest: Digest,
     pub(super) random: Random,
     /// A separate random generator for the durations of auxiliary state writes and stream inventory
     /// refreshes.
@@ -127,6 +129,7 @@ impl Story {
             .collect();
         Self {
             seed,
+            digest: Digest::new("sidecars", seed),
             random,
             delays: Random::new(!seed),
             now: 0,
@@ -300,6 +303,7 @@ impl Story {
         }
         let now = stamp(self.now, node.skew);
         let outputs = node.daemon.process(input, now);
+        self.digest.add_outputs(self.now, &node.daemon, &outputs);
         node.wake_at = node.daemon.next_wake(now);
         for output in outputs {
             match output {

@@ -15,6 +15,7 @@ use super::replies::Replies;
 use super::scenario::{self, Writer};
 use super::system::{Announced, Ms, Process, SERVERS_MAX, System, TICK};
 use super::timeline::Timeline;
+use crate::simulation::digest::Digest;
 use crate::simulation::model::Group;
 use crate::simulation::player::BEGIN_NS;
 use crate::support::{Random, pipeline};
@@ -59,6 +60,7 @@ pub(super) struct EpochEvents {
 
 pub(super) struct Watcher {
     pub(super) pipeline: Pipeline,
+    digest: Digest,
     pub(super) now: Ms,
     interval: Ms,
     statsz: bool,
@@ -109,6 +111,7 @@ impl Watcher {
             delay: trial.delay,
             number: 0,
             last_replies: LastReplies::new(),
+            digest: Digest::new("virtual_system", trial.seed),
             last: None,
             server: Some(trial.watched_from),
             silent_since: None,
@@ -157,6 +160,7 @@ impl Watcher {
         let mut step = self.pipeline.step(&gathered);
         let mut events = std::mem::take(&mut step.events);
         events.extend(self.follow_up(timeline, &step));
+        self.digest.add_events(&events);
         self.last = Some(step);
         EpochEvents { opened, closed: self.now, events }
     }

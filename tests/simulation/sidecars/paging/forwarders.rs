@@ -9,6 +9,7 @@ use super::faults::Fault;
 use super::network::{Connection, ConnectionChange, HostView, Message};
 use super::receivers::{Receiver, Request};
 use super::site::{Site, TICK};
+use crate::simulation::digest::payload;
 use crate::tools::forward::answer::Answer;
 use crate::tools::forward::{ConnectionStatus, Forward, ForwardRules};
 
@@ -84,6 +85,7 @@ impl Site {
                 forward.handle_timeout(now);
             }
             while let Some(post) = forward.poll_post(now) {
+                self.story.digest.add_post(self.story.now, &post);
                 let request = Request { host, is_over: forward.is_already_over(post.receiver), post };
                 posts.push(OpenPost { request, began: self.story.now + TICK });
             }
@@ -92,6 +94,7 @@ impl Site {
         let is_due = forward.revision() != saved.0 && self.story.now >= saved.1 + SAVES_EVERY;
         if is_due && !self.faults.contains(&Fault::DiskBreaks(host)) {
             *saved = (forward.revision(), self.story.now);
+            self.story.digest.add(|| payload(&forward.save()));
             self.forwarders[host].state_file = Some(serde_json::to_string(&forward.save()).unwrap());
         }
         self.forwarders[host].process = Some(process);
