@@ -102,18 +102,19 @@ pub use tools::{doctor, forward};
 #[doc(hidden)]
 pub mod shell;
 
-mod compat;
-#[doc(hidden)]
-#[expect(deprecated, reason = "this keeps the earlier path")]
-pub use compat::ledger;
-
-// The simulations and fuzz targets are compiled into the crate because they use private types. They share some
-// files with the integration tests, which refer to the crate as `metawatch`.
+// These tests and the fuzz targets are compiled into the crate because they use private types. They share
+// `support` with the other tests, which refer to the crate as `metawatch`.
 #[cfg(any(test, fuzzing))]
 extern crate self as metawatch;
+#[path = "../tests/core/mod.rs"]
+#[cfg(test)]
+mod core;
 #[path = "../tests/fuzz/parsers/mod.rs"]
 #[cfg(all(feature = "cli", any(test, fuzzing)))]
 pub mod fuzz;
+#[path = "../tests/outputs/mod.rs"]
+#[cfg(all(feature = "cli", test))]
+mod outputs;
 #[path = "../tests/simulation/mod.rs"]
 #[cfg(test)]
 mod simulation;

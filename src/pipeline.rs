@@ -1,6 +1,6 @@
 //! Turns the replies of one poll (an *epoch* in the code) into the events to publish.
 //!
-//! Start reading at `Pipeline::run_epoch`, which calls each stage in order. It does no I/O, and takes the
+//! Start reading at `Pipeline::step`, which calls each stage in order. It does no I/O, and takes the
 //! time from its input. A *step* is the result of one epoch. A *follow-up* is a batch of `HEALTHZ` and
 //! `RAFTZ` requests that is sent between polls.
 
@@ -100,7 +100,7 @@ pub struct Pipeline {
 impl Pipeline {
     /// Processes one poll: merges the replies into a view, evaluates the checks, updates the alerts, and
     /// builds the events and the heartbeat. Every stage uses the end of the poll as the current time.
-    pub(crate) fn run_epoch(&mut self, gathered: &EpochData) -> EpochResult {
+    pub fn step(&mut self, gathered: &EpochData) -> Step {
         let Settings { rules, .. } = &self.settings;
         let now = gathered.closed;
         if std::mem::take(&mut self.has_taken_over) {
@@ -138,10 +138,14 @@ impl Pipeline {
         let Settings { rules, .. } = &self.settings;
         let next_in = self.cadence.next_in(&view, &findings, &self.alert_table, rules.interval, now);
         let checks = check::chosen(rules);
-        let step = Step { view, findings, checks, events, heartbeat, next_in, unchanged_groups: 0 };
         let (check_results, assets) = (Arc::clone(&self.check_results), self.assets().clone());
-        let mut result = EpochResult {
-            step,
+        let mut step = Step {
+            view,
+            findings,
+            checks,
+            events,
+            heartbeat,
+            next_in,
             check_results,
             remarks,
             assets,
@@ -150,29 +154,23 @@ impl Pipeline {
             planned_grace: self.planned_grace,
             keeps_inventory: self.keeper.options.every.is_some(),
         };
-        result.warn_of_orphans(self.keeper.inventories());
-        self.explain_open_quorum_alerts(&mut result);
-        result
+        step.warn_of_orphans(self.keeper.inventories());
+        self.explain_open_quorum_alerts(&mut step);
+        step
     }
 
     /// When a leader without a quorum steps down, META_006 has no verdict until an election could have ended, so
     /// this keeps explaining its open alert. The alerts are already updated, and only reports are affected.
-    fn explain_open_quorum_alerts(&mut self, result: &mut EpochResult) {
+    fn explain_open_quorum_alerts(&mut self, step: &mut Step) {
         let firing = self
             .alert_table
             .active()
             .filter(|it| it.identity.check == code::META_006 && it.state == State::Firing);
-        let groups = firing.filter_map(|alert| result.step.view.group(&alert.identity.group));
-        let lost = groups.filter(|group| check::is_quorum_still_lost(group, &result.step.findings));
+        let groups = firing.filter_map(|alert| step.view.group(&alert.identity.group));
+        let lost = groups.filter(|group| check::is_quorum_still_lost(group, &step.findings));
         let lost: BTreeSet<Name> = lost.map(|group| group.key.clone()).collect();
-        self.conclude_if(result, Duration::ZERO, |finding| lost.contains(&finding.group));
-        self.check_results = Arc::clone(&result.check_results);
-    }
-
-    /// Processes one poll: replies → view → findings → alerts → events. Every stage uses the end of the poll
-    /// as the current time.
-    pub fn step(&mut self, gathered: &EpochData) -> Step {
-        self.run_epoch(gathered).step
+        self.conclude_if(step, Duration::ZERO, |finding| lost.contains(&finding.group));
+        self.check_results = Arc::clone(&step.check_results);
     }
 
     /// Creates a pipeline with no history and no alerts.
@@ -399,12 +397,12 @@ impl Pipeline {
 
     /// Reports a lost quorum without waiting for an election, for a `metawatch check` with a short deadline.
     /// See [`check::conclude_early`].
-    pub(crate) fn conclude(&self, result: &mut EpochResult, least: Duration) {
-        self.conclude_if(result, least, |_| true);
+    pub(crate) fn conclude(&self, step: &mut Step, least: Duration) {
+        self.conclude_if(step, least, |_| true);
     }
 
-    fn conclude_if(&self, result: &mut EpochResult, least: Duration, is_wanted: impl Fn(&Finding) -> bool) {
-        let EpochResult { step: Step { view, findings, .. }, check_results, .. } = result;
+    fn conclude_if(&self, step: &mut Step, least: Duration, is_wanted: impl Fn(&Finding) -> bool) {
+        let Step { view, findings, check_results, .. } = step;
         self.with_context(view, |context| {
             for finding in findings.iter_mut().filter(|it| it.verdict == Verdict::Unknown && is_wanted(it)) {
                 let group = view.group(&finding.group);
@@ -665,9 +663,20 @@ impl Pipeline {
 
 /// The result of one epoch. Every output is made from it.
 #[derive(Clone, Debug)]
-pub(crate) struct EpochResult {
-    pub(crate) step: Step,
-    /// The private check results behind the findings in `step`.
+pub struct Step {
+    /// The state of all servers and meta groups, merged from the poll's replies.
+    pub view: ClusterView,
+    /// The findings of the checks.
+    pub findings: Vec<Finding>,
+    /// The checks that were evaluated.
+    pub checks: Vec<&'static Check>,
+    /// The events to publish.
+    pub events: Vec<Outgoing>,
+    /// The heartbeat of this epoch.
+    pub heartbeat: Heartbeat,
+    /// When the next epoch should open, counted from the opening of this one.
+    pub next_in: Duration,
+    /// The check results behind the findings in `step`.
     pub(crate) check_results: Arc<CheckResults>,
     /// The poll's warnings and notes, each with the part of the system that it concerns.
     pub(crate) remarks: Remarks,
@@ -683,23 +692,23 @@ pub(crate) struct EpochResult {
     pub(crate) keeps_inventory: bool,
 }
 
-impl EpochResult {
+impl Step {
     /// Returns the meta groups as a watcher reports them to commands.
     pub(crate) fn known_groups(&self) -> Vec<KnownGroup> {
-        let view = &self.step.view;
+        let view = &self.view;
         KnownGroup::all_of(view, (self.keeps_inventory && !is_too_large(view)).then_some(&self.assets))
     }
 
     /// Adds a warning for each group whose servers may be about to delete their streams as orphans. Without a leader,
     /// they delete nothing, and must be started instead.
     pub(crate) fn warn_of_orphans(&mut self, inventories: &Inventories) {
-        let now_ns = self.step.view.epoch.closed.wall_ns();
+        let now_ns = self.view.epoch.closed.wall_ns();
         for (key, inventory) in inventories {
-            let Some(group) = self.step.view.group(key).filter(|group| group.led) else { continue };
+            let Some(group) = self.view.group(key).filter(|group| group.led) else { continue };
             if inventory.doubt(group, now_ns) == Some(Doubt::Orphans) {
                 let text = describe_doubt(Doubt::Orphans, group);
                 self.remarks.add(RemarkKind::Warning, RemarkScope::Group(key.clone()), text);
-                self.remarks.list_in(&mut self.step.view);
+                self.remarks.list_in(&mut self.view);
             }
         }
     }
@@ -707,12 +716,12 @@ impl EpochResult {
     /// Adds a warning or note about the whole system.
     pub(crate) fn remark(&mut self, kind: RemarkKind, text: String) {
         self.remarks.add(kind, RemarkScope::System, text);
-        self.remarks.list_in(&mut self.step.view);
+        self.remarks.list_in(&mut self.view);
     }
 
     /// Replaces the causes in this poll's findings with those of a running watcher's matching alerts.
     pub(crate) fn adopt_causes(&mut self, alerts: &[OpenAlert], rules: &Rules) {
-        let Step { view, findings, .. } = &mut self.step;
+        let Self { view, findings, .. } = self;
         self.explanations = WatcherExplanations::adopt(
             alerts,
             view,
@@ -722,25 +731,6 @@ impl EpochResult {
             Arc::make_mut(&mut self.check_results),
         );
     }
-}
-
-/// The public part of the result of one epoch.
-#[derive(Clone, Debug)]
-pub struct Step {
-    /// The state of all servers and meta groups, merged from the poll's replies.
-    pub view: ClusterView,
-    /// The findings of the checks.
-    pub findings: Vec<Finding>,
-    /// The checks that were evaluated.
-    pub checks: Vec<&'static Check>,
-    /// The events to publish.
-    pub events: Vec<Outgoing>,
-    /// The heartbeat of this epoch.
-    pub heartbeat: Heartbeat,
-    /// When the next epoch should open, counted from the opening of this one.
-    pub next_in: Duration,
-    /// Always 0. This field remains only for backward compatibility.
-    pub unchanged_groups: usize,
 }
 
 /// Follow-up `HEALTHZ` and `RAFTZ` requests to send to the servers after the alerts are published.
@@ -787,8 +777,3 @@ fn alerted_groups<'a>(alerts: impl IntoIterator<Item = &'a Alert>) -> Vec<Alerte
     });
     reported.collect()
 }
-
-// Deprecated names, kept for compatibility with release ae79cf5.
-#[doc(hidden)]
-#[deprecated(note = "use `FollowUp`")]
-pub type Inquiry = FollowUp;

@@ -1,7 +1,5 @@
-//! Integration tests that use captured responses, recordings of real clusters, scripted scenarios and the
-//! CLI, plus a few end-to-end tests on real servers. The other tests with real servers are in `tests/live`.
-//!
-//! `UPDATE=1 cargo test --test metawatch` rewrites the golden files. Review the diff before you commit it.
+//! Tests that run the binary: on files, and in a few end-to-end stories on real servers. The other tests with
+//! real servers are in `tests/live`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,17 +9,10 @@ mod cli;
 #[expect(unreachable_pub, dead_code, unused_imports, reason = "the live tests use the rest of the harness")]
 #[path = "support/cluster/mod.rs"]
 mod cluster;
-mod core;
 #[cfg(feature = "cli")]
 #[allow(dead_code, reason = "the live tests use the rest")]
 #[path = "support/fixtures/mod.rs"]
 mod fixtures;
-/// The simulations run inside the library. Other tests share their model of the servers.
-#[allow(dead_code, reason = "the simulations use the rest")]
-mod simulation {
-    pub(crate) mod model;
-    pub(crate) mod player;
-}
 #[cfg(feature = "cli")]
 mod stories;
 #[allow(dead_code, reason = "the simulations use the rest")]

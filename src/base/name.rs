@@ -316,11 +316,6 @@ pub fn subject_token(text: &str) -> String {
     token
 }
 
-// Deprecated names, kept for compatibility with release ae79cf5.
-#[doc(hidden)]
-#[deprecated(note = "use `join_some`")]
-pub use join_some as few;
-
 #[cfg(test)]
 mod tests {
     use super::*;

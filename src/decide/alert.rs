@@ -432,16 +432,5 @@ impl AlertTable {
     }
 }
 
-// Deprecated names, kept for compatibility with release ae79cf5.
-#[doc(hidden)]
-#[deprecated(note = "use `AlertTable`")]
-pub type Book = AlertTable;
-#[doc(hidden)]
-#[deprecated(note = "use `AlertRules`")]
-pub type LifeRules = AlertRules;
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidAlert`")]
-pub type Unsound = InvalidAlert;
-
 #[cfg(test)]
 mod tests;

@@ -514,10 +514,3 @@ fn is_lost(finding: &Finding, peer: Option<&PeerView>) -> bool {
         Verdict::Clear | Verdict::Gone | Verdict::Unknown => false,
     }
 }
-
-pub use crate::compat::pipeline::check_result::{evaluate, evaluate_after};
-
-// Deprecated names, kept for compatibility with release ae79cf5.
-#[doc(hidden)]
-#[expect(deprecated, reason = "this keeps the earlier path")]
-pub use crate::compat::advice;

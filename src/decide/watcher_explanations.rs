@@ -22,8 +22,6 @@ use crate::observe::view::{Answer, ClusterView, GroupView, History};
 pub(crate) struct WatcherExplanations(BTreeMap<Identity, AlertExplanation>);
 
 impl WatcherExplanations {
-    pub(crate) const NONE: &Self = &Self(BTreeMap::new());
-
     /// Copies the cause of each critical alert or planned stop from the watcher to the matching finding. A
     /// planned stop stays a warning only if `gives_grace` is set.
     pub(crate) fn adopt(

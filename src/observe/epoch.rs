@@ -473,13 +473,5 @@ impl Epoch {
     }
 }
 
-// Deprecated names from release ae79cf5.
-#[doc(hidden)]
-#[deprecated(note = "use `EpochData`")]
-pub type Gathered = EpochData;
-#[doc(hidden)]
-#[deprecated(note = "use `EpochInput`")]
-pub type Heard<'a> = EpochInput<'a>;
-
 #[cfg(test)]
 mod tests;

@@ -159,13 +159,3 @@ fn servers(epoch: &EpochData) -> (Vec<ServerView>, Option<Name>) {
     let smallest_run = servers.iter().map(|server| &server.id).filter(|id| !id.is_empty()).min().cloned();
     (servers, smallest_run)
 }
-
-pub use crate::compat::pipeline::merge_after;
-
-// Deprecated names from release ae79cf5.
-#[doc(hidden)]
-#[deprecated(note = "use `History`")]
-pub type Memory = History;
-#[doc(hidden)]
-#[deprecated(note = "use `Streak`")]
-pub type Standing = Streak;

@@ -23,8 +23,8 @@ use crate::decide::advice::{AdviceContext, Caution, Responders};
 use crate::decide::alert::{Alert, AlertTable, Identity, State};
 use crate::decide::check::{self, CheckResults, Finding, Impact, Severity, Subject, Verdict};
 use crate::decide::watcher_explanations::WatcherExplanations;
-use crate::observe::view::{EpochFacts, GroupView, Part, PeerView, Remarks};
-use crate::pipeline::{EpochResult, Step};
+use crate::observe::view::{EpochFacts, GroupView, Part, PeerView};
+use crate::pipeline::Step;
 use crate::publish::event;
 use crate::publish::event::heartbeat::worst_first;
 pub use status::Status;
@@ -100,20 +100,7 @@ pub struct Counts {
 }
 
 impl<'a> Assessment<'a> {
-    pub(crate) fn new(result: &'a EpochResult, alerts: &'a AlertTable) -> Self {
-        Self {
-            explanations: &result.explanations,
-            system_name: result.system_name.as_deref(),
-            ..Self::of_parts(&result.step, &result.check_results, &result.remarks, alerts)
-        }
-    }
-
-    pub(crate) fn of_parts(
-        step: &'a Step,
-        check_results: &'a CheckResults,
-        remarks: &Remarks,
-        alerts: &'a AlertTable,
-    ) -> Self {
+    pub(crate) fn new(step: &'a Step, alerts: &'a AlertTable) -> Self {
         let Step { view, findings, heartbeat, .. } = step;
         let mut incidents = worst_first(alerts);
         // `--group` has already removed the other meta groups from the view and the heartbeat, but not from
@@ -122,7 +109,7 @@ impl<'a> Assessment<'a> {
             view.group(group).is_some() || heartbeat.active.iter().any(|open| open.group == group.as_str())
         });
         let alerted: BTreeSet<&Name> = incidents.iter().map(|alert| &alert.identity.group).collect();
-        let warned = remarks.warned(view);
+        let warned = step.remarks.warned(view);
         let groups = check::by_group(view, findings).map(|(group, found)| {
             // If the leader's peer list is incomplete, a peer that is missing from it may be offline.
             let is_listed = group.authority.as_ref().is_some_and(|authority| authority.complete);
@@ -156,14 +143,13 @@ impl<'a> Assessment<'a> {
         }
         let status = if view.epoch.informative { status } else { Status::Unknown };
         let unknown = if status == Status::Ok { Vec::new() } else { reasons::reasons(view, findings) };
-        let (assets, explanations) = (AssetOverview::NONE, WatcherExplanations::NONE);
         Self {
             step,
-            check_results,
+            check_results: &step.check_results,
             alerts,
-            assets,
-            explanations,
-            system_name: None,
+            assets: AssetOverview::NONE,
+            explanations: &step.explanations,
+            system_name: step.system_name.as_deref(),
             status,
             groups,
             incidents,

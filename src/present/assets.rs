@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::base::name::{Name, thousands};
 use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, Availability, CatchUp};
 use crate::observe::view::ClusterView;
-use crate::pipeline::EpochResult;
+use crate::pipeline::Step;
 
 /// The maximum number of lines about streams and consumers in a report.
 const LINES_MAX: usize = 20;
@@ -51,8 +51,8 @@ impl AssetOverview {
     pub(crate) const NONE: &Self = &Self { assets: Vec::new(), of_several_groups: false };
 
     /// Builds the overview from the result of a watcher's epoch.
-    pub(crate) fn of(result: &EpochResult) -> Self {
-        Self::new(&result.assets, &result.step.view, &result.check_results.groups_with_local_impact())
+    pub(crate) fn of(step: &Step) -> Self {
+        Self::new(&step.assets, &step.view, &step.check_results.groups_with_local_impact())
     }
 
     /// Builds the overview for the groups in `view`. `local` lists the groups whose unavailable assets may

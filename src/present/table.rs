@@ -10,7 +10,6 @@ use super::status::{PeerStatus, group_status};
 use super::text::names;
 use super::text::style::{Cell, Style, Tone, ago, columns, folded};
 use crate::base::name::{ShortNames, join_some, printable, thousands};
-pub use crate::compat::present::table_report as report;
 use crate::decide::asset_text::counted;
 use crate::decide::check::Finding;
 use crate::observe::view::{ClusterView, GroupView, Part};

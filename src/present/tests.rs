@@ -19,14 +19,14 @@ use super::table::{self, Shown};
 use crate::base::name::Name;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::view::{RemarkKind, RemarkScope};
-use crate::pipeline::{EpochResult, Pipeline, Settings};
+use crate::pipeline::{Pipeline, Settings, Step};
 use crate::publish::event::Monitor;
 
 const IMPACT: &str = "1 stream unavailable";
 
 /// Returns the pipeline and its last poll result after `s3`, which holds the only replica of a stream, has
 /// been dead for `lasts`.
-fn outage(lasts: Duration) -> (Pipeline, EpochResult) {
+fn outage(lasts: Duration) -> (Pipeline, Step) {
     let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
     let settings =
         Settings { rules: Default::default(), life: Default::default(), monitor, prefix: "m".into() };
@@ -34,11 +34,11 @@ fn outage(lasts: Duration) -> (Pipeline, EpochResult) {
     let end = cluster.now.plus(lasts);
     loop {
         let gathered = cluster.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
-        let (result, now) = (pipeline.run_epoch(&gathered), cluster.now);
+        let (result, now) = (pipeline.step(&gathered), cluster.now);
         if now.has_reached(end) {
             return (pipeline, result);
         }
-        if let Some(refresh) = pipeline.keeper().due(&result.step.view, now) {
+        if let Some(refresh) = pipeline.keeper().due(&result.view, now) {
             let snapshot = cluster.snapshot(refresh.begin(now), &refresh.targets);
             pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot), now);
         }

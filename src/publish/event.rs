@@ -26,7 +26,6 @@ use crate::decide::alert::{Reason, State};
 use crate::decide::check::{Cause, Grounds, Measure, Severity};
 use crate::decide::diagnosis::Diagnosis;
 
-pub use crate::compat::pipeline::check_result::{alert_event, explain};
 pub(crate) use build::build;
 pub use build::{EventContext, event_group};
 pub(crate) use build::{event_epoch, evidence, opinion, page_summary};
@@ -346,11 +345,3 @@ impl Outgoing {
         Some(Self { subject, headers, event: self.event.clone() })
     }
 }
-
-// Deprecated aliases for the names in release ae79cf5.
-#[doc(hidden)]
-#[deprecated(note = "use `EventContext`")]
-pub type Scene<'a> = EventContext<'a>;
-#[doc(hidden)]
-#[expect(deprecated, reason = "this keeps the earlier path")]
-pub use crate::compat::outbox;

@@ -14,8 +14,6 @@ pub use forward::ForwardFlags;
 pub use limits::LimitFlags;
 pub use listen::{LineFormat, ListenFlags, StateWord};
 
-pub use crate::compat::shell::cli::{Cli, Command, command, parse};
-
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -33,7 +33,6 @@ use std::path::PathBuf;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-pub use crate::compat::shell::cli::run;
 use crate::present::report::json;
 use crate::publish::event::AlertEvent;
 use crate::shell::cli::brief::with_brief_help;

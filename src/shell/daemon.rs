@@ -20,7 +20,6 @@ use tracing::Span;
 
 use crate::base::name::Name;
 use crate::base::rejection::Rejection;
-pub use crate::compat::shell::daemon::run;
 use crate::decide::alert::{Reason, State};
 use crate::decide::check::Severity;
 use crate::decide::impact::InventoryOptions;
@@ -89,19 +88,6 @@ pub(crate) struct RunConfig {
     pub(crate) planned_grace: Option<Duration>,
     pub(crate) retired: BTreeSet<Name>,
     pub(crate) has_new_addresses: bool,
-}
-
-impl RunConfig {
-    pub(crate) fn new(options: RunOptions) -> Self {
-        Self {
-            options,
-            rotation: Rotation::default(),
-            inventory: InventoryOptions::default(),
-            planned_grace: None,
-            retired: BTreeSet::new(),
-            has_new_addresses: false,
-        }
-    }
 }
 
 /// Runs a watcher until `shutdown` completes. Fails if a required resource, such as a file, is unusable at
@@ -370,7 +356,7 @@ impl Driver {
                 LoopEvent::Request(request) => {
                     let look_up = |query: &_, limit, now| self.daemon.history(query, limit, now);
                     let Some(request) = self.requests.serve_history(request, look_up) else { continue };
-                    let last = self.daemon.current_result(self.clock.now());
+                    let last = self.daemon.current(self.clock.now());
                     let alerts = self.daemon.pipeline().alert_table();
                     let waits = self.requests.receive(request, last, self.daemon.epochs(), alerts);
                     waits.then_some(Input::Wake(Wake::CheckWanted))
@@ -392,7 +378,7 @@ impl Driver {
         };
         let election = election.entered();
         if ended.is_some()
-            && let Some(result) = self.daemon.last_result()
+            && let Some(result) = self.daemon.last()
         {
             let alerts = self.daemon.pipeline().alert_table();
             self.rounds.epoch_ended(result, alerts);

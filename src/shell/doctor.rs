@@ -16,7 +16,6 @@ use std::time::Duration;
 use async_nats::ServerAddr;
 
 use crate::base::stamp::Stamp;
-pub use crate::compat::shell::doctor::examine;
 use crate::decide::diagnosis::{HEALTH_ENABLED, Question};
 use crate::observe::epoch::{Ended, Epoch, EpochInput};
 use crate::observe::view::ClusterView;

@@ -20,7 +20,6 @@ use tokio::time::timeout;
 use crate::base::log::Level;
 use crate::base::name::join_some;
 use crate::base::stamp::Stamp;
-pub use crate::compat::shell::forward::{forward, test_receivers};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::log;
 use crate::shell::failure::Failure;
@@ -78,20 +77,6 @@ pub(crate) struct ForwardConfig {
     pub(crate) only_critical: bool,
     /// The URL of a dead man's switch, or a reference to it such as `env://NAME`.
     pub(crate) ping_url: Option<Secret>,
-}
-
-impl ForwardConfig {
-    pub(crate) fn new(options: ForwardOptions) -> Self {
-        Self {
-            options,
-            slack: Vec::new(),
-            pagerduty: Vec::new(),
-            pagerduty_url: None,
-            templates: Vec::new(),
-            only_critical: false,
-            ping_url: None,
-        }
-    }
 }
 
 /// Forwards alerts until `shutdown` completes. If no server is reachable, keeps trying to connect

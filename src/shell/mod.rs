@@ -42,11 +42,6 @@ pub mod commands;
 #[cfg(all(unix, feature = "cli"))]
 pub mod demo;
 
-// Deprecated module paths, kept for compatibility with release ae79cf5.
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-#[expect(deprecated, reason = "this keeps the earlier path")]
-pub use crate::compat::shell::from;
-#[doc(hidden)]
-#[expect(deprecated, reason = "this keeps the earlier path")]
-pub use crate::compat::shell::{ask, look, place, state, verdict};
+#[path = "../../tests/shell/mod.rs"]
+#[cfg(all(test, feature = "cli"))]
+mod tests;

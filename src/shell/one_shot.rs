@@ -8,16 +8,13 @@ use std::time::Duration;
 use async_nats::{Client, ServerAddr};
 
 use crate::base::stamp::Stamp;
-#[expect(deprecated, reason = "this keeps the released path")]
-pub use crate::compat::shell::one_shot::observe_unless;
-pub use crate::compat::shell::one_shot::{Shortcut, observe};
 use crate::decide::advice::{note_on_unlisted_minority, note_without_a_leader};
 use crate::decide::alert::AlertTable;
 use crate::decide::open_alert::{OpenAlert, has_lost_quorum};
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::epoch::EpochData;
 use crate::observe::view::RemarkKind;
-use crate::pipeline::{EpochResult, Pipeline, Settings, Step};
+use crate::pipeline::{Pipeline, Settings, Step};
 use crate::present::report::settled::{More, Settled, certain_within};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
@@ -64,17 +61,9 @@ pub struct Observation {
     pub epochs: u32,
 }
 
-/// Like [`Observation`], but with the full internal result of the last successful epoch.
-#[derive(Debug)]
-pub(crate) struct FullObservation {
-    pub(crate) result: EpochResult,
-    pub(crate) alerts: AlertTable,
-    pub(crate) epochs: u32,
-}
-
 /// An observation, with the pipeline and connection that a command needs for further requests.
 pub(crate) struct ObservationResult {
-    pub(crate) observation: FullObservation,
+    pub(crate) observation: Observation,
     pub(crate) pipeline: Pipeline,
     /// The settings for further connections, which prefer the server that was used last.
     pub(crate) connection: ConnectConfig,
@@ -94,7 +83,7 @@ pub(crate) async fn observe_within(
     let watcher_prefix = watcher_prefix.map(str::to_owned);
     let mut observer =
         OneShotObserver { watcher_prefix, ..OneShotObserver::new(config, settings, how, deadline) };
-    let done = tokio::time::timeout(observer.deadline, observer.run(|_, _| false)).await;
+    let done = tokio::time::timeout(observer.deadline, observer.run()).await;
     let observation = observer.finish(done.ok())?;
     Ok(ObservationResult {
         observation,
@@ -118,7 +107,7 @@ pub(crate) struct OneShotObserver<'a> {
     clock: Clock,
     pipeline: Pipeline,
     /// The result of the last successful epoch.
-    last: Option<EpochResult>,
+    last: Option<Step>,
     /// The address of the server used for the last successful epoch.
     server: Option<ServerAddr>,
     nats: Option<FailoverHandle>,
@@ -156,16 +145,12 @@ impl<'a> OneShotObserver<'a> {
         }
     }
 
-    /// Connects and polls. If `is_enough` returns true for the first epoch, stops without evaluating that
-    /// epoch.
-    pub(crate) async fn run(
-        &mut self,
-        is_enough: impl FnMut(&EpochData, &Settings) -> bool,
-    ) -> Result<(), Failure> {
+    /// Connects and polls.
+    async fn run(&mut self) -> Result<(), Failure> {
         let nats = connect(&self.config, Retry::Once).await?;
         self.nats = Some(nats.failover_handle());
         let mut poller = Poller::new(nats, &self.config, self.clock, CollectorOptions::default()).await;
-        self.settle(&mut poller, is_enough).await?;
+        self.settle(&mut poller).await?;
         if matches!(self.how, ObserveUntil::UntilSettled { .. })
             && self.send_follow_ups(poller.collector.client()).await
         {
@@ -176,7 +161,7 @@ impl<'a> OneShotObserver<'a> {
                 self.send_follow_ups(poller.collector.client()).await;
             }
         }
-        let has_advice = self.last.iter().flat_map(|last| &last.step.findings).any(|it| it.verdict.is_bad());
+        let has_advice = self.last.iter().flat_map(|last| &last.findings).any(|it| it.verdict.is_bad());
         if has_advice && matches!(self.how, ObserveUntil::UntilSettled { .. }) {
             self.config.is_admin = super::nats::admin::is_admin(poller.collector.client()).await;
         }
@@ -193,18 +178,18 @@ impl<'a> OneShotObserver<'a> {
     }
 
     fn may_be_minority(&self) -> bool {
-        let view = self.last.as_ref().map(|last| &last.step.view);
+        let view = self.last.as_ref().map(|last| &last.view);
         view.is_some_and(|view| view.groups.is_empty() || note_without_a_leader(view).is_some())
     }
 
     fn evaluate(&mut self, gathered: &EpochData) {
-        self.last = Some(self.pipeline.run_epoch(gathered));
+        self.last = Some(self.pipeline.step(gathered));
         self.epochs += 1;
     }
 
     /// Returns the result so far. `done` is the result of [`Self::run`], or `None` if the deadline cancelled
     /// it.
-    pub(crate) fn finish(&mut self, done: Option<Result<(), Failure>>) -> Result<FullObservation, Failure> {
+    pub(crate) fn finish(&mut self, done: Option<Result<(), Failure>>) -> Result<Observation, Failure> {
         let is_cut_short = done.transpose()?.is_none();
         let deadline = humantime::format_duration(self.deadline);
         let mut result = self.last.take().ok_or_else(|| {
@@ -216,17 +201,17 @@ impl<'a> OneShotObserver<'a> {
                 format!("the check stopped at its deadline of {deadline}, so the result may not be final");
             result.remark(RemarkKind::Caveat, text);
         }
-        let view = &result.step.view;
+        let view = &result.view;
         for text in [note_without_a_leader(view), note_on_unlisted_minority(view)].into_iter().flatten() {
             result.remark(RemarkKind::Caveat, text);
         }
-        Ok(FullObservation { result, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
+        Ok(Observation { step: result, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
     }
 
     /// Sends `HEALTHZ` and `RAFTZ` requests to diagnose the open problems. A missing response isn't treated
     /// as a fault. Returns whether the responses revealed something that makes another poll worthwhile.
     async fn send_follow_ups(&mut self, client: &Client) -> bool {
-        let Some(EpochResult { step, .. }) = &self.last else { return false };
+        let Some(step) = &self.last else { return false };
         let mut follow_ups = FollowUpTask::new(client.clone());
         let mut learned = false;
         // The loop doesn't retry anything. A later batch only sends the requests that didn't fit into the
@@ -242,11 +227,7 @@ impl<'a> OneShotObserver<'a> {
     }
 
     /// Polls until further polls can't change the result of any check.
-    async fn settle<P: Transport>(
-        &mut self,
-        poller: &mut Poller<P>,
-        mut is_enough: impl FnMut(&EpochData, &Settings) -> bool,
-    ) -> Result<(), Failure> {
+    async fn settle<P: Transport>(&mut self, poller: &mut Poller<P>) -> Result<(), Failure> {
         let (mut settled, mut reported) = (Settled::default(), false);
         let timeout = self.config.timeout;
         loop {
@@ -264,7 +245,6 @@ impl<'a> OneShotObserver<'a> {
                     continue;
                 }
                 Some(trouble) => return Err(poller.failure(trouble)),
-                None if gathered.number == 1 && is_enough(&gathered, self.pipeline.settings()) => break,
                 None => self.evaluate(&gathered),
             }
             // The minority side of a partition never learns what the majority does, such as removing a peer, so
@@ -273,9 +253,7 @@ impl<'a> OneShotObserver<'a> {
                 continue;
             }
             let mut has_health_update = false;
-            let (Some(EpochResult { step, .. }), ObserveUntil::UntilSettled { progress }) =
-                (&self.last, &mut self.how)
-            else {
+            let (Some(step), ObserveUntil::UntilSettled { progress }) = (&self.last, &mut self.how) else {
                 break;
             };
             if let Some((nats, follow_up)) = self.nats.clone().zip(self.pipeline.health_requests(step)) {

@@ -32,7 +32,7 @@ use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
 use crate::decide::impact::InventoryOptions;
 use crate::observe::wire::AnnouncementKind;
-use crate::pipeline::{EpochResult, FollowUp, Pipeline, Settings, Step};
+use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
 use crate::publish::event::heartbeat::{ListDetails, Status};
 use crate::publish::event::{Heartbeat, Monitor, Outgoing};
 use crate::publish::history::IncidentLog;
@@ -136,7 +136,7 @@ pub struct Daemon {
     opened: Stamp,
     number: u64,
     /// The result of the last epoch, needed to evaluate the responses to follow-up requests.
-    last: Option<Box<EpochResult>>,
+    last: Option<Box<Step>>,
     follow_up_pending: bool,
     /// Whether this watcher was active at the end of the last epoch.
     was_active: bool,
@@ -282,10 +282,6 @@ impl Daemon {
 
     /// The result of the last epoch.
     pub fn last(&self) -> Option<&Step> {
-        self.last_result().map(|result| &result.step)
-    }
-
-    pub(crate) fn last_result(&self) -> Option<&EpochResult> {
         self.last.as_deref()
     }
 
@@ -420,10 +416,9 @@ impl Daemon {
         self.tick(now);
         // Free the previous poll's result before building the next, so that both aren't in memory at once.
         self.last = None;
-        let mut result = self.pipeline.run_epoch(&gathered);
-        let step = &mut result.step;
+        let mut step = self.pipeline.step(&gathered);
         self.lines.extend(self.pipeline.history().retirement_log());
-        self.log_status(step);
+        self.log_status(&step);
         self.count_losses(&gathered);
         self.status_history.record(&step.view);
         let events = std::mem::take(&mut step.events);
@@ -433,10 +428,10 @@ impl Daemon {
         let (is_active, was_active) = (self.is_active(now), self.was_active);
         self.was_active = is_active;
         if is_active {
-            effects.extend(self.heartbeat(step, now));
+            effects.extend(self.heartbeat(&step, now));
         }
         if !self.follow_up_pending
-            && let Some(follow_up) = self.pipeline.next_requests(step)
+            && let Some(follow_up) = self.pipeline.next_requests(&step)
         {
             self.follow_up_pending = true;
             effects.push(Effect::Ask(follow_up));
@@ -445,7 +440,7 @@ impl Daemon {
         // without making up for the missed polls.
         let longest = if is_active && !was_active { SECOND_HEARTBEAT_WITHIN } else { step.next_in };
         let due = self.opened.plus(step.next_in.min(longest));
-        self.last = Some(Box::new(result));
+        self.last = Some(Box::new(step));
         if matches!(self.phase, Phase::Gathering(..)) {
             self.phase = Phase::Idle(if now.has_reached(due) { now } else { due });
         }
@@ -478,7 +473,7 @@ impl Daemon {
     ) {
         self.follow_up_pending = false;
         let Some(last) = &self.last else { return };
-        let events = self.pipeline.answer(follow_up, replies, &last.step, now);
+        let events = self.pipeline.answer(follow_up, replies, &last, now);
         self.loss_counters.add(LossKind::FollowUps, replies.rejected);
         self.changed |= !events.is_empty();
         self.enqueue(events, now, effects);

@@ -1,7 +1,5 @@
 //! The output formats of `check`, `view` and `replay`.
 
-mod agreement;
-
 use serde_json::{Value, json};
 
 use super::{check, healthy, lines, one_offline, peer_reply, row, server};

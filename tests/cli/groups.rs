@@ -1,18 +1,9 @@
-//! Checks that `--group` shows only what concerns the selected groups, and that the library's report
-//! functions agree with the commands.
-
-use std::time::Duration;
+//! Checks that `--group` shows only what concerns the selected groups.
 
 use metawatch::name::PeerId;
-use metawatch::report::selection::only_groups;
-use metawatch::report::style::Style;
-use metawatch::report::table::{self, Shown};
-use metawatch::report::{CheckReport, Status, nagios, prometheus, text};
-use metawatch::shell::one_shot::Observation;
 use serde_json::{Value, json};
 
-use super::{healthy, one_offline, peer_reply, row, run};
-use crate::support::pipeline;
+use super::{check, healthy, lines, one_offline, peer_reply, row, run};
 
 /// Moves replies into a JetStream domain. The servers keep their names, so names repeat across domains, as
 /// they do when a Helm chart is installed twice.
@@ -129,49 +120,27 @@ fn group_flag_keeps_warning_about_standalone_server() {
     assert!(output.code == Some(1) && output.out.contains("sent two different responses"), "{output:?}");
 }
 
-fn observe(recording: &str) -> Observation {
-    let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&file, recording).expect("written");
-    let settings = pipeline(Duration::from_secs(1)).settings().clone();
-    metawatch::shell::offline::observe(file.path(), settings, &mut |bad| panic!("{bad}"))
-        .expect("a recording")
-}
-
 #[test]
-fn library_output_matches_cli() {
-    let plain = Style::new(false);
-    for replies in [healthy(), one_offline("s3"), with_duplicate_name(), listing_itself()] {
-        let recording = with_healthy_a(replies, &[]);
-        for groups in [&[][..], &["b"]] {
-            let output = |command, format| {
-                let mut arguments = vec![command, "--from", "-", "--format", format];
-                arguments.extend(groups.iter().flat_map(|group| ["--group", group]));
-                run(&arguments, &recording).out
-            };
-            let Observation { mut step, alerts, .. } = observe(&recording);
-            only_groups(&mut step, &groups.iter().map(ToString::to_string).collect::<Vec<_>>()).expect("b");
-            let (whole, brief) =
-                (CheckReport::new(&step, 1, &alerts), CheckReport::of_problems(&step, 1, &alerts));
-            assert_eq!(nagios::page(&brief), output("check", "nagios"));
-            assert_eq!(text::page(&brief, plain), output("check", "text"));
-            assert_eq!(table::report(&step, Shown::All, plain), output("view", "table"));
-            // The command adds metrics for streams and consumers, which the library function omits.
-            let (page, printed) = (prometheus::page(&whole), output("check", "prometheus"));
-            let rest = printed.strip_prefix(&page).expect("the same beginning");
-            assert!(rest.starts_with("# HELP metawatch_streams_unavailable "), "{rest}");
+fn group_flag_hides_warnings_of_other_groups() {
+    let group = |domain: &str| {
+        let mut replies = healthy();
+        for (number, reply) in replies.iter_mut().enumerate() {
+            reply["server"]["domain"] = json!(domain);
+            reply["server"]["id"] = json!(format!("N{domain}{number}"));
         }
+        replies
+    };
+    let (mut sizes, mut twins) = (group("ab"), group("ab"));
+    sizes[1]["data"]["meta_cluster"]["cluster_size"] = json!(4);
+    twins.push(twins[2].clone());
+    twins[3]["server"]["id"] = json!("Ntwin");
+    for (other, words) in [(sizes, "different sizes"), (twins, "two servers are responding as s3")] {
+        let input = lines(&[group("a"), other].concat());
+        for command in ["check", "view"] {
+            let output = check(&[command, "--from", "-", "--group", "a"], &input, 0, &["OK "], &[]);
+            assert!(!output.out.contains(words), "{output:?}");
+        }
+        check(&["check", "--from", "-", "--group", "ab"], &input, 1, &[words], &[]);
+        check(&["view", "--from", "-", "--problems"], &input, 0, &["WARNING", "domain ab,", words], &[]);
     }
-}
-
-#[test]
-fn custom_warning_applies_to_group_named_in_its_text() {
-    let Observation { mut step, alerts, .. } = observe(&with_healthy_a(healthy(), &[]));
-    step.view.warnings.push("meta group b is being moved".to_owned());
-    for (group, status) in [("a", Status::Ok), ("b", Status::Warning)] {
-        let mut step = step.clone();
-        only_groups(&mut step, &[group.to_owned()]).expect("a group");
-        assert_eq!(CheckReport::new(&step, 1, &alerts).status, status, "{group}");
-    }
-    metawatch::report::selection::only_problems(&mut step);
-    assert_eq!(step.view.groups.iter().map(|group| group.key.as_str()).collect::<Vec<_>>(), ["b"]);
 }

@@ -1,16 +1,10 @@
 //! The command line, tested with the real binary.
 
-pub(crate) mod cases;
-mod commands;
-pub(crate) mod contradictions;
 pub(crate) mod deploy;
 mod files;
 mod formats;
 mod groups;
-pub(crate) mod http;
 mod manual;
-pub(crate) mod mutations;
-mod planned;
 pub(crate) mod releases;
 mod restore_script;
 mod usage;

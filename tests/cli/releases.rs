@@ -4,25 +4,12 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
-use metawatch::forward::answer::Answer;
-use metawatch::forward::{Forward, ForwardRules, ReceiverKind, SavedForward};
-use metawatch::replicated_state::ReplicatedState;
-use metawatch::shell::state_file::{Persistent, StateFile, StateLocation};
-use metawatch::stamp::Stamp;
 use regex::Regex;
 use serde_json::Value;
 
 use super::{CommandOutput, finish, metawatch};
-use crate::core::recordings::read;
-use crate::support::{is_json_superset, path, pipeline};
-
-pub(crate) const RELEASES: [&str; 19] = [
-    "ae79cf5", "56180db", "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2",
-    "be830ff", "0ae168f", "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833",
-    "4902ce3",
-];
+use crate::support::{RELEASES, gunzipped, path};
 
 /// The public interface that other programs can depend on, as a set of text lines.
 #[derive(Default)]
@@ -103,7 +90,7 @@ pub(crate) fn released_program() -> PathBuf {
 
 /// Returns the recording that an earlier metawatch release made while a follower was paused for 15 s.
 fn pause(release: &str) -> String {
-    String::from_utf8(read(&path(&format!("releases/{release}/pause.ndjson.gz")))).unwrap()
+    gunzipped(&path(&format!("releases/{release}/pause.ndjson.gz")))
 }
 
 fn surface_of_commands(program: &Path) -> Surface {
@@ -168,11 +155,12 @@ fn events_match_all_released_schemas() {
         "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2", "be830ff", "0ae168f",
         "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833", "4902ce3",
     ] {
-        let (_, stored) = open::<ReplicatedState>(&format!("releases/{release}/run.state"));
+        let state = std::fs::read_to_string(path(&format!("releases/{release}/run.state"))).unwrap();
+        let stored: Value = serde_json::from_str(state.lines().nth(1).unwrap()).unwrap();
         all.extend(stored["waiting"].as_array().unwrap().iter().cloned());
     }
     for schema in released.into_iter().chain([super::run(&["schema"], "").out]) {
-        let schema = crate::core::contract::Schema::new(&schema);
+        let schema = crate::support::schema::Schema::new(&schema);
         all.iter().for_each(|message| assert_eq!(schema.violation(&message["event"]), None));
     }
 }
@@ -193,62 +181,5 @@ fn released_recordings_replay() {
         assert!(!fires(&["--lost-contact", "1m"], &[]));
         assert!(!fires(&[], &[("METAWATCH_LOST_CONTACT", "1m")]));
         assert!(fires(&["--lost-contact", "1m", "--lost-contact-silent", "4s"], &[]));
-    }
-}
-
-/// Opens a copy of a state file, and returns both the parsed state and the raw JSON.
-fn open<T: Persistent>(file: &str) -> (T, Value) {
-    let (dir, text) = (tempfile::tempdir().unwrap(), std::fs::read_to_string(path(file)).unwrap());
-    let copy = dir.path().join("state");
-    std::fs::write(&copy, &text).unwrap();
-    let (_, state) = StateFile::open(&StateLocation::In(copy)).unwrap().unwrap();
-    (state.expect("it is not set aside"), serde_json::from_str(text.lines().nth(1).unwrap()).unwrap())
-}
-
-fn a_minute_after(wall_ns: &Value) -> Stamp {
-    Stamp::new(0, wall_ns.as_i64().unwrap()).plus(Duration::from_secs(60))
-}
-
-#[test]
-fn released_watcher_state_loads() {
-    for release in RELEASES {
-        let (state, stored) = open::<ReplicatedState>(&format!("releases/{release}/run.state"));
-        let mut pipeline = pipeline(Duration::from_secs(1));
-        let (waiting, rejected) = pipeline.adopt(state, a_minute_after(&stored["alerts"][0]["told_ns"]));
-        assert!(!waiting.is_empty() && rejected == 0, "{release}");
-        let again = serde_json::to_value(pipeline.replicated_state(waiting.iter())).unwrap();
-        for part in ["alerts", "waiting", "system"] {
-            assert!(
-                is_json_superset(&again[part], &stored[part]),
-                "{release}:\n{}\n{}",
-                again[part],
-                stored[part]
-            );
-        }
-    }
-}
-
-#[test]
-fn released_forwarder_state_loads() {
-    // The first release has no `forward`.
-    for release in &RELEASES[1..] {
-        let (saved, stored) = open::<SavedForward>(&format!("releases/{release}/forward.state"));
-        let now = a_minute_after(&stored["standing"][0]["since_ns"]);
-        let (name, queue): (String, Vec<Value>) =
-            serde_json::from_value(stored["waiting"][0].clone()).unwrap();
-        let rules = ForwardRules { keep: Duration::from_secs(3_600), only_firing: false };
-        let mut forward = Forward::new(vec![(ReceiverKind::Webhook, name)], rules, now);
-        forward.restore(saved, now);
-        assert_eq!(forward.waiting(), queue.len());
-        let again = serde_json::to_value(forward.save()).unwrap();
-        assert!(is_json_superset(&again["standing"], &stored["standing"]), "{again}\n{stored}");
-        assert!(is_json_superset(&again["waiting"][0][1], &stored["waiting"][0][1]), "{again}\n{stored}");
-        // Deliver a queued notification with `wake`, `next` and `done`, because programs written for earlier
-        // releases still call these methods.
-        forward.wake(now);
-        let post = forward.next(now).unwrap();
-        assert!(queue.iter().any(|event| event["body"] == *post.body), "{post:?}");
-        forward.done(post.receiver, &Answer::Status { code: 200, retry_after: None }, now);
-        assert_eq!(forward.waiting(), queue.len() - 1);
     }
 }

@@ -48,6 +48,6 @@ fn documented_items_and_files_exist() {
     };
     let quoted = Regex::new(r"`([\w:/]+(?:\.rs)?)`").unwrap();
     let names: Vec<&str> = quoted.captures_iter(&map).map(|found| found.extract::<1>().1[0]).collect();
-    assert!(names.contains(&"Pipeline::run_epoch") && !exists(&"Pipeline::run_nothing"));
+    assert!(names.contains(&"Pipeline::step") && !exists(&"Pipeline::run_nothing"));
     assert_eq!(names.into_iter().filter(|name| !exists(name)).collect::<Vec<_>>(), [""; 0]);
 }

@@ -4,16 +4,16 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use metawatch::check::Verdict;
-use metawatch::event::Snapshot;
-use metawatch::pipeline::Step;
-use metawatch::recording::{Item, RecordingClock, items};
-use metawatch::stamp::Stamp;
-use metawatch::view::Answer;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::base::stamp::Stamp;
+use crate::decide::check::Verdict;
+use crate::observe::view::Answer;
+use crate::pipeline::Step;
+use crate::publish::event::Snapshot;
 use crate::support::{files, golden, pipeline};
+use crate::tools::recording::{Item, RecordingClock, items};
 
 /// The true state of the cluster, as noted when the capture was made.
 #[derive(Deserialize)]

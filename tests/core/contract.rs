@@ -1,36 +1,16 @@
 //! The contract of the alert event: its schema, size, subjects, headers and numbering.
 
-mod adapters;
 mod forward_compat;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use metawatch::check::Severity;
-use metawatch::event::{AlertEvent, Outgoing};
 use serde_json::{Value, json};
 
+use crate::decide::check::Severity;
+use crate::publish::event::{AlertEvent, Outgoing};
+use crate::support::schema::Schema;
 use crate::support::{files, golden, path, updating};
-
-/// A compiled JSON Schema (draft 2020-12).
-pub(crate) struct Schema(boon::Schemas, boon::SchemaIndex);
-
-impl Schema {
-    pub(crate) fn new(text: &str) -> Self {
-        let (mut compiler, mut schemas) = (boon::Compiler::new(), boon::Schemas::new());
-        compiler.set_default_draft(boon::Draft::V2020_12);
-        compiler
-            .add_resource("urn:metawatch:event", serde_json::from_str(text).expect("JSON"))
-            .expect("a schema");
-        let index = compiler.compile("urn:metawatch:event", &mut schemas).expect("a valid schema");
-        Self(schemas, index)
-    }
-
-    /// Returns the validation error, if the value is invalid.
-    pub(crate) fn violation(&self, value: &Value) -> Option<String> {
-        self.0.validate(value, self.1).err().map(|error| format!("{error:#}"))
-    }
-}
 
 static SCHEMA: LazyLock<Schema> =
     LazyLock::new(|| Schema::new(&serde_json::to_string(&AlertEvent::schema()).expect("a schema")));

@@ -2,21 +2,23 @@
 
 use std::time::Duration;
 
-use metawatch::alert::{AlertRules, State};
-use metawatch::daemon::{
-    AlertLink, Daemon, DeliveryReport, Effect, EpochEnd, Level, Line, Mode, Options, Order, Published, Wake,
+use crate::base::name::PeerId;
+use crate::base::rules::Rules;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::{AlertRules, State};
+use crate::decide::impact::InventoryOptions;
+use crate::observe::epoch::{Epoch, EpochInput, Plan};
+use crate::pipeline::Settings;
+use crate::present::status::Limits;
+use crate::publish::event::{AlertEvent, Heartbeat, Monitor, Outgoing, PREFIX};
+use crate::publish::outbox::Dispatched;
+use crate::publish::replicated_state::StateVersion;
+use crate::publish::system::SystemId;
+use crate::watcher::daemon::{
+    AlertLink, AuxStateContents, Config, Daemon, DeliveryReport, Effect, EpochEnd, Input, Level, Line, Mode,
+    Options, Order, Output, Published, Wake,
 };
-use metawatch::election::{Chunk, MESSAGE_VERSION, PeerMessage, Role};
-use metawatch::epoch::{Epoch, EpochInput, Plan};
-use metawatch::event::{AlertEvent, Heartbeat, Monitor, Outgoing, PREFIX};
-use metawatch::name::PeerId;
-use metawatch::outbox::Dispatched;
-use metawatch::pipeline::Settings;
-use metawatch::replicated_state::StateVersion;
-use metawatch::rules::Rules;
-use metawatch::stamp::Stamp;
-use metawatch::status::Limits;
-use metawatch::system::SystemId;
+use crate::watcher::election::{Chunk, MESSAGE_VERSION, PeerMessage, Role};
 
 const START: i64 = 1_795_380_222_000;
 const STEP: i64 = 10;
@@ -71,6 +73,19 @@ fn options(instance: &str, system: Option<SystemId>) -> Options {
     }
 }
 
+/// Starts a watcher that has no saved state and keeps no inventory of streams.
+fn start(options: Options, now: Stamp) -> Daemon {
+    let inventory = InventoryOptions { every: None, ..InventoryOptions::default() };
+    let config =
+        Config { options, planned_grace: None, inventory, retired: [].into(), has_new_addresses: false };
+    Daemon::start(config, None, AuxStateContents::new(), now)
+}
+
+fn handle(daemon: &mut Daemon, wake: Wake, now: Stamp) -> Vec<Effect> {
+    let effect = |output| if let Output::Effect(effect) = output { Some(effect) } else { None };
+    daemon.process(Input::Wake(wake), now).into_iter().filter_map(effect).collect()
+}
+
 /// Describes an effect without any human-readable text, which may change between releases.
 fn outline(effect: &Effect) -> Option<String> {
     Some(match effect {
@@ -102,7 +117,7 @@ impl Harness {
     /// Returns a watcher that has no connection for alerts yet.
     fn without_alert_connection(peers: usize) -> Self {
         Self {
-            daemon: Daemon::new(options("i", None), None, stamp(0)),
+            daemon: start(options("i", None), stamp(0)),
             wake_at: stamp(0),
             now: 0,
             list: (2..=peers).map(|number| (format!("s{number}"), false)).collect(),
@@ -139,7 +154,7 @@ impl Harness {
     }
 
     fn wake(&mut self, wake: Wake) {
-        let effects = self.daemon.handle(wake, stamp(self.now));
+        let effects = handle(&mut self.daemon, wake, stamp(self.now));
         let decided = effects.iter().filter(|effect| matches!(effect, Effect::Announce(_))).count();
         self.most_at_once = self.most_at_once.max(decided);
         self.wake_at = self.daemon.next_wake(stamp(self.now));
@@ -308,7 +323,7 @@ fn hung_disk_delays_only_first_alert() {
 #[test]
 fn alerts_are_delivered_when_lease_expires_between_polls() {
     let mut harness = Harness::without_alert_connection(3);
-    harness.daemon = Daemon::new(Options { shared: true, ..options("i", None) }, None, stamp(0));
+    harness.daemon = start(Options { shared: true, ..options("i", None) }, stamp(0));
     let link = AlertLink { generation: 1, up: true, max_payload: 1 << 20 };
     harness.wake(Wake::Delivery(DeliveryReport::Link(link)));
     harness.pass(3_000);
@@ -482,7 +497,7 @@ fn system_name_mismatch_logged_once() {
     let other = Harness::new(3).last_message.expect("a message");
     assert_eq!((other.v, other.role), (MESSAGE_VERSION, Role::Active));
     let own = SystemId::parse("ours").expect("an id");
-    let mut daemon = Daemon::new(options("another", Some(own)), None, stamp(3_000));
+    let mut daemon = start(options("another", Some(own)), stamp(3_000));
     let mut receive = |revision: u64, system: &str| {
         let version = StateVersion { term: 1, revision, writer: other.instance.clone() };
         let text = format!(
@@ -490,7 +505,8 @@ fn system_name_mismatch_logged_once() {
             serde_json::to_string(&version).expect("JSON")
         );
         let chunk = Some(Chunk { version, index: 0, count: 1, text });
-        let effects = daemon.handle(Wake::Peers(vec![PeerMessage { chunk, ..other.clone() }]), stamp(3_010));
+        let effects =
+            handle(&mut daemon, Wake::Peers(vec![PeerMessage { chunk, ..other.clone() }]), stamp(3_010));
         let mut warnings = Vec::new();
         for effect in effects {
             if let Effect::Log(Line { level: Level::Warn, text, .. }) = effect {

@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use metawatch::epoch::{Epoch, EpochInput};
-use metawatch::event::Outgoing;
-use metawatch::pipeline::{Pipeline, Step};
-use metawatch::recording::items;
-use metawatch::stamp::Stamp;
 use serde_json::{Value, json};
 
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Epoch, EpochInput};
+use crate::pipeline::{Pipeline, Step};
+use crate::publish::event::Outgoing;
 use crate::simulation::model::{World, server};
 use crate::support::{Random, files, pipeline};
+use crate::tools::recording::items;
 
 const HOSTILE: &[&str] = &[
     "",

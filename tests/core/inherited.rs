@@ -4,14 +4,13 @@
 
 use std::time::Duration;
 
-use metawatch::alert::State;
-use metawatch::epoch::{Ended, Epoch, EpochInput, Plan};
-use metawatch::event::AlertEvent;
-use metawatch::pipeline::Pipeline;
-use metawatch::replicated_state::ReplicatedState;
-use metawatch::stamp::Stamp;
-use metawatch::view::{HistoryTimes, SavedHistory};
-
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
+use crate::observe::epoch::{Ended, Epoch, EpochInput, Plan};
+use crate::observe::view::{HistoryTimes, SavedHistory};
+use crate::pipeline::Pipeline;
+use crate::publish::event::AlertEvent;
+use crate::publish::replicated_state::ReplicatedState;
 use crate::simulation::model::{Group, ReplyMode, World, server};
 use crate::support::pipeline;
 

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use metawatch::alert::State;
-use metawatch::epoch::Late;
-use metawatch::stamp::Stamp;
-use metawatch::wire::decode_jsz;
-
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
+use crate::observe::epoch::Late;
+use crate::observe::wire::decode_jsz;
 use crate::simulation::player::{BEGIN_NS, Script, describe_event, gather};
 use crate::support::pipeline;
 

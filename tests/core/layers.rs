@@ -121,7 +121,7 @@ fn imports_run_in_one_direction() {
         }
         seen.contains(to)
     };
-    // A top-level module that is not a layer, such as the deprecated paths, may use every layer.
+    // A top-level module that is not a layer, such as the re-exports of `lib.rs`, may use every layer.
     let rank = |name: &String| LAYERS.iter().position(|layer| layer == name).unwrap_or(LAYERS.len());
     let is_wrong = |(from, to): &(String, String)| {
         if from.contains('/') { reaches(to, from) } else { rank(from) <= rank(to) }

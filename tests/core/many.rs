@@ -5,16 +5,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use metawatch::alert::{AlertTable, State};
-use metawatch::epoch::{Ended, Epoch, EpochInput, Plan};
-use metawatch::event::heartbeat::Status;
-use metawatch::event::{AlertEvent, Heartbeat};
-use metawatch::pipeline::{Pipeline, Step};
-use metawatch::report::style::Style;
-use metawatch::report::table::{self, Shown};
-use metawatch::report::{self, CheckReport, nagios, selection};
-use metawatch::stamp::Stamp;
-
+use crate::base::stamp::Stamp;
+use crate::core::{check_report, without_assets};
+use crate::decide::alert::{AlertTable, State};
+use crate::observe::epoch::{Ended, Epoch, EpochInput, Plan};
+use crate::pipeline::{Pipeline, Step};
+use crate::present::assessment::Assessment;
+use crate::present::report::style::Style;
+use crate::present::report::table::{self, Shown};
+use crate::present::report::{self, nagios, selection};
+use crate::publish::event::heartbeat::Status;
+use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::simulation::model::{Group, ReplyMode, World, server};
 use crate::support::pipeline;
 
@@ -28,7 +29,7 @@ struct Watch {
 }
 
 /// The result of an epoch.
-struct EpochResult {
+struct Polled {
     took: Duration,
     ended: Ended,
     heartbeat: Heartbeat,
@@ -57,7 +58,7 @@ impl Watch {
     }
 
     /// Plays an epoch in which each reply arrives the given number of milliseconds after the poll starts.
-    fn epoch<'a>(&mut self, replies: impl Iterator<Item = (&'a String, u64)>) -> EpochResult {
+    fn epoch<'a>(&mut self, replies: impl Iterator<Item = (&'a String, u64)>) -> Polled {
         self.number += 1;
         let opened = self.now;
         let mut epoch = Epoch::open(self.pipeline.plan(self.number, opened, Duration::from_secs(5)), opened);
@@ -76,7 +77,7 @@ impl Watch {
         });
         let step = self.pipeline.step(&epoch.close(at, ended));
         self.now = opened.plus(INTERVAL);
-        EpochResult { took: at.since(opened), ended, heartbeat: step.heartbeat.clone(), step }
+        Polled { took: at.since(opened), ended, heartbeat: step.heartbeat.clone(), step }
     }
 }
 
@@ -187,7 +188,7 @@ fn truncated_heartbeat_lists_quorum_loss_first() {
     for _ in 0..4 {
         last = Some(watch.epoch(replies.iter().map(|reply| (reply, 3))));
     }
-    let EpochResult { heartbeat, step, .. } = last.expect("an epoch");
+    let Polled { heartbeat, step, .. } = last.expect("an epoch");
     assert_eq!((heartbeat.status, heartbeat.incidents), (Status::Alerting, 26));
     assert_eq!(heartbeat.active.len(), 16);
     assert_eq!(heartbeat.active[0].check, "META_006");
@@ -195,9 +196,9 @@ fn truncated_heartbeat_lists_quorum_loss_first() {
     assert_eq!(heartbeat.left_out, left_out);
     let json = serde_json::to_string(&heartbeat).expect("JSON");
     assert!(json.len() < 6_000, "{} bytes", json.len());
-    let report = CheckReport::new(&step, 5, watch.pipeline.alert_table());
+    let report = check_report(&step, 5, watch.pipeline.alert_table());
     assert_eq!(report.findings[0].check, "META_006");
-    let line = nagios::page(&report).lines().next().expect("a line").to_owned();
+    let line = nagios::render(without_assets(&report)).lines().next().expect("a line").to_owned();
     let start = "CRITICAL metawatch meta group default has lost its quorum, so the JetStream API is down (25 peers missing) | ";
     assert!(line.starts_with(start), "{line}");
     assert!(report.findings[1].summary.starts_with("s02 is offline"), "{line}");
@@ -207,7 +208,7 @@ fn truncated_heartbeat_lists_quorum_loss_first() {
     group.leader = None;
     let replies = World { groups: vec![group], ..World::default() }.jsz();
     let step = watch.epoch(replies.iter().map(|reply| (reply, 3))).step;
-    let report = CheckReport::new(&step, 6, watch.pipeline.alert_table());
+    let report = check_report(&step, 6, watch.pipeline.alert_table());
     let held = report.findings.iter().filter(|finding| finding.held == Some(State::Firing)).count();
     assert_eq!(held, 25);
     // Too few peers respond to elect a leader, so this poll confirms the 26th alert.
@@ -303,8 +304,8 @@ fn many_groups_summarized_worst_first() {
     let lost = ["d7s2", "d7s3", "d7s4", "d7s5", "d7s6"];
     let dead: Vec<&str> = lost.into_iter().chain(["d3s2", "d5s2", "d5s3", "d9s9", "d11s4"]).collect();
     let step = fleet_without(120, &dead);
-    let report = CheckReport::new(&step, 8, &AlertTable::default());
-    let line = nagios::page(&report).lines().next().expect("a line").to_owned();
+    let report = check_report(&step, 8, &AlertTable::default());
+    let line = nagios::render(without_assets(&report)).lines().next().expect("a line").to_owned();
     assert!(line.len() <= 1_024, "{} bytes: {line}", line.len());
     let start = "CRITICAL metawatch meta group d7 has lost its quorum";
     assert!(line.starts_with(start), "{line}");
@@ -318,27 +319,33 @@ fn many_groups_summarized_worst_first() {
     assert!(step.heartbeat.summary.contains("; d7: "), "{}", step.heartbeat.summary);
     assert_eq!(step.heartbeat.groups[0].name, "d7", "what is cut is well");
 
-    let overview = table::report(&step, Shown::All, Style::new(false));
+    let alerts = AlertTable::default();
+    let assessment = Assessment::new(&step, &alerts);
+    let overview =
+        table::render(&assessment, &table::problems(&assessment), Shown::All, Style::new(false), None);
     assert!(overview.lines().count() < 130, "one line a group: {overview}");
     let first = overview.lines().nth(4).expect("a row");
     assert!(first.trim_start().starts_with("d7 "), "{first}");
 
     let mut one = step.clone();
-    selection::only_groups(&mut one, &["d5".to_owned()]).expect("a group");
-    let report = CheckReport::new(&one, 8, &AlertTable::default());
+    selection::select_known_groups(&mut one, &["d5".to_owned()], None).expect("a group");
+    let report = check_report(&one, 8, &AlertTable::default());
     assert_eq!((report.groups.len(), report.status, report.bad().count()), (1, report::Status::Critical, 2));
-    let unknown = selection::only_groups(&mut step.clone(), &["d1200".to_owned()]).expect_err("no group");
+    let unknown =
+        selection::select_known_groups(&mut step.clone(), &["d1200".to_owned()], None).expect_err("no group");
     assert!(unknown.there_are.contains("d120") || unknown.there_are.contains("d12"), "{unknown:?}");
 
-    let mut problems = step;
-    selection::only_problems(&mut problems);
-    assert_eq!(problems.view.groups.len(), 5);
+    assert_eq!(assessment.not_ok().count(), 5);
 }
 
 #[test]
 fn nagios_omits_per_group_perfdata_when_too_long() {
     for (groups, named, summed) in [(2, true, false), (5, true, true), (16, true, true), (40, false, true)] {
-        let page = nagios::page(&CheckReport::new(&fleet_without(groups, &[]), 8, &AlertTable::default()));
+        let page = nagios::render(without_assets(&check_report(
+            &fleet_without(groups, &[]),
+            8,
+            &AlertTable::default(),
+        )));
         let labels = (0..groups).filter(|group| page.contains(&format!(" d{group}.online=9;;;0;9 ")));
         assert_eq!(labels.count(), if named { groups } else { 0 }, "{page}");
         assert_eq!(page.contains(&format!(" groups={groups} ")), summed, "{page}");

@@ -4,17 +4,23 @@ mod samples;
 
 use std::collections::BTreeSet;
 
-use metawatch::name::PeerId;
-use metawatch::report::exposition::Format;
-use metawatch::status::numbers::{GROUPS_MAX, Numbers, PEERS_MAX};
-use metawatch::status::{Limits, metrics};
-
+use crate::base::name::PeerId;
 use crate::core::status::{TestWatcher, group, healthy};
+use crate::present::report::exposition::{Exposition, Format};
+use crate::present::status::numbers::{GROUPS_MAX, Numbers, PEERS_MAX};
+use crate::present::status::{Limits, metrics};
 use crate::simulation::model::{ReplyMode, World};
 pub(crate) use samples::Samples;
 
+/// Returns the metrics without those that depend on the time of the scrape.
+pub(crate) fn written(numbers: Option<&Numbers>, format: Format) -> String {
+    let mut page = Exposition::new(format);
+    metrics::write(&mut page, numbers, "0.1.0");
+    page.into_open_text()
+}
+
 fn page(numbers: &Numbers, format: Format) -> String {
-    metrics::whole(&metrics::page(Some(numbers), "0.1.0", format), true, format)
+    metrics::whole(&written(Some(numbers), format), true, format)
 }
 
 /// Returns the samples, after checking that the Prometheus and OpenMetrics formats agree.
@@ -127,11 +133,8 @@ fn reserve_watcher_exports_no_cluster_metrics() {
     assert_eq!(samples.all("metawatch_role", &[]).iter().filter(|value| **value == "1").count(), 1);
     assert!(samples.series().iter().all(|(name, _)| !name.starts_with("metawatch_meta")));
     assert_eq!(samples.value("metawatch_lost_total", &[("kind", "replies")]), "0");
-    let none = Samples::read(&metrics::whole(
-        &metrics::page(None, "0.1.0", Format::OpenMetrics),
-        false,
-        Format::OpenMetrics,
-    ));
+    let none =
+        Samples::read(&metrics::whole(&written(None, Format::OpenMetrics), false, Format::OpenMetrics));
     assert_eq!((none.value("metawatch_ready", &[]), none.len()), ("0", 2));
 }
 
@@ -144,7 +147,7 @@ fn label_values_are_escaped() {
     test_watcher.watch(&world, 3);
     let samples = samples(&test_watcher);
     let reported = samples.labels("metawatch_meta_peer_info", "name");
-    let shown = names.map(|name| metawatch::name::printable(name).into_owned());
+    let shown = names.map(|name| crate::base::name::printable(name).into_owned());
     assert_eq!(reported, shown.iter().map(String::as_str).collect());
     assert_eq!(samples.labels("metawatch_meta_group_info", "leader"), BTreeSet::from([names[0]]));
     assert_eq!(samples.all("metawatch_meta_peer_offline", &[]).len(), names.len());

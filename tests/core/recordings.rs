@@ -10,9 +10,8 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use metawatch::alert::{Reason, State};
-use metawatch::stamp::parse_wall_ns;
-
+use crate::base::stamp::parse_wall_ns;
+use crate::decide::alert::{Reason, State};
 use crate::support::{about, files, golden, path};
 pub(crate) use play::{Line, lines, read};
 use play::{Played, play_lines};
@@ -85,7 +84,7 @@ fn phases(recording: &str) -> Vec<(i64, String)> {
 
 /// Returns the time of day, such as `20:44:38.510`.
 fn clock(wall_ns: i64) -> String {
-    metawatch::stamp::Stamp::new(0, wall_ns).to_string()[11..23].to_owned()
+    crate::base::stamp::Stamp::new(0, wall_ns).to_string()[11..23].to_owned()
 }
 
 #[track_caller]

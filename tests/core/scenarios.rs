@@ -6,9 +6,8 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use metawatch::pipeline::{Pipeline, Step};
-use metawatch::stamp::Stamp;
-
+use crate::base::stamp::Stamp;
+use crate::pipeline::{Pipeline, Step};
 use crate::simulation::model::ReplyMode;
 pub(crate) use crate::simulation::player::{BEGIN_NS, Played, Script, describe_event, played};
 use crate::simulation::player::{play, settings};

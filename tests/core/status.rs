@@ -4,11 +4,10 @@ mod test_watcher;
 
 use std::sync::Arc;
 
-use metawatch::report::Status;
-use metawatch::report::selection::ChosenGroups;
-use metawatch::screen::{Key, Line, Reaction, Size, Sort, Viewer, plain_line};
-use metawatch::status::{Limits, page};
-
+use crate::present::report::Status;
+use crate::present::report::selection::ChosenGroups;
+use crate::present::screen::{Key, Line, Reaction, Size, Sort, Viewer, plain_line};
+use crate::present::status::{Limits, page};
 use crate::simulation::model::{Group, ReplyMode, World};
 use crate::support::{Random, golden, path};
 pub(crate) use test_watcher::{TestWatcher, group};

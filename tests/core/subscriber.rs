@@ -4,14 +4,14 @@
 use std::fs::read_to_string;
 use std::time::Duration;
 
-use metawatch::subscriber::{
-    Availability, CatchUpState, CauseKind, Event, Grounds, Heartbeat, PageChange, Pager, Reason, Severity,
-    State, Status,
-};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::subscriber::{
+    Availability, CatchUpState, CauseKind, Event, Grounds, Heartbeat, PageChange, Pager, Reason, Severity,
+    State, Status,
+};
 use crate::support::{files, is_json_superset, path};
 
 #[track_caller]
@@ -176,7 +176,6 @@ fn pages(story: &[(&str, u64)]) -> String {
                 let (sign, key) = match change {
                     PageChange::Opened { key, .. } => ('+', key),
                     PageChange::Ended { key, .. } => ('-', key),
-                    other => panic!("{other:?}"),
                 };
                 changes.push(format!("{second}{sign}{}", key.rsplit('/').next().unwrap()));
             }

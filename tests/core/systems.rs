@@ -4,13 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use metawatch::epoch::{Epoch, EpochInput};
-use metawatch::event::Heartbeat;
-use metawatch::pipeline::{Pipeline, Step};
-use metawatch::replicated_state::ReplicatedState;
-use metawatch::stamp::Stamp;
-use metawatch::system::SystemId;
-
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Epoch, EpochInput};
+use crate::pipeline::{Pipeline, Step};
+use crate::publish::event::Heartbeat;
+use crate::publish::replicated_state::ReplicatedState;
+use crate::publish::system::SystemId;
 use crate::simulation::model::{Group, ReplyMode, World, server};
 use crate::support::pipeline;
 

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use metawatch::alert::{Reason, State};
-
 use super::digest::Digest;
+use crate::decide::alert::{Reason, State};
 use crate::simulation::player::played;
 use crate::support::Random;
 

@@ -7,8 +7,7 @@ pub(crate) mod fleet;
 
 use std::collections::BTreeSet;
 
-use metawatch::election::{Notice, PeerMessage, Role};
-
+use crate::watcher::election::{Notice, PeerMessage, Role};
 use fleet::{Fleet, INTERVAL, stamp};
 
 /// Returns the maximum message deliveries per second in a healthy system. The active watcher sends one

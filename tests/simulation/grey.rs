@@ -7,10 +7,9 @@
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use metawatch::check::Severity;
-use metawatch::event::AlertEvent;
-
 use super::digest::Digest;
+use crate::decide::check::Severity;
+use crate::publish::event::AlertEvent;
 use crate::simulation::player::{describe_event, played};
 use crate::support::{Random, texts};
 

@@ -10,8 +10,7 @@ mod gaps;
 mod gate;
 mod grey;
 mod known_failures;
-mod model;
-#[allow(dead_code, reason = "the tests of the scenarios use the rest")]
+pub(crate) mod model;
 pub(crate) mod player;
 mod restored_groups;
 mod schedules;

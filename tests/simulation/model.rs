@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use metawatch::name::PeerId;
 use serde_json::{Value, json};
+
+use crate::base::name::PeerId;
 
 /// How a server responds to requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,17 +6,17 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use metawatch::alert::{AlertRules, State};
-use metawatch::check::{CHECKS, Severity};
-use metawatch::diagnosis::{Question, Replies};
-use metawatch::epoch::{Epoch, EpochData, EpochInput};
-use metawatch::event::{AlertEvent, Outgoing};
-use metawatch::pipeline::{FollowUp, Pipeline, Step};
-use metawatch::rules::{Basis, Rules};
-use metawatch::stamp::Stamp;
-use metawatch::view::HistoryTimes;
 use serde_json::{Value, json};
 
+use crate::base::rules::{Basis, Rules};
+use crate::base::stamp::Stamp;
+use crate::decide::alert::{AlertRules, State};
+use crate::decide::check::{CHECKS, Severity};
+use crate::decide::diagnosis::{Question, Replies};
+use crate::observe::epoch::{Epoch, EpochData, EpochInput};
+use crate::observe::view::HistoryTimes;
+use crate::pipeline::{FollowUp, Pipeline, Step};
+use crate::publish::event::{AlertEvent, Outgoing};
 use crate::simulation::model::announcement;
 use crate::support::{about, pipeline_with};
 use script::EpochFault;

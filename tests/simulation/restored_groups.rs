@@ -5,14 +5,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use metawatch::alert::State;
-use metawatch::check::Severity;
-use metawatch::pipeline::Pipeline;
-use metawatch::stamp::Stamp;
-use metawatch::view::HistoryTimes;
-
 use super::model::{Group, ReplyMode, Server, server};
 use super::player::{BEGIN_NS, Script, play};
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
+use crate::observe::view::HistoryTimes;
+use crate::pipeline::Pipeline;
 use crate::support::pipeline;
 
 fn new_watcher() -> Pipeline {

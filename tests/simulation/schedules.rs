@@ -10,24 +10,24 @@ mod delivery;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use metawatch::alert::{AlertRules, State};
-use metawatch::daemon::{Daemon, Effect, EpochEnd, Level, LinkNews, Mode, Options, Wake};
-use metawatch::diagnosis::Replies;
-use metawatch::election::PeerMessage;
-use metawatch::epoch::{Epoch, EpochData, EpochInput, Plan};
-use metawatch::event::{AlertEvent, Heartbeat, Monitor, Outgoing, PREFIX};
-use metawatch::name::PeerId;
-use metawatch::outbox::Dispatched;
-use metawatch::pipeline::Settings;
-use metawatch::replicated_state::ReplicatedState;
-use metawatch::rules::Rules;
-use metawatch::stamp::Stamp;
-
 use super::digest::Digest;
 use super::{number, seeds};
+use crate::base::name::PeerId;
+use crate::base::rules::Rules;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::{AlertRules, State};
+use crate::decide::diagnosis::Replies;
 use crate::decide::impact::InventoryOptions;
+use crate::observe::epoch::{Epoch, EpochData, EpochInput, Plan};
+use crate::pipeline::Settings;
+use crate::publish::event::{AlertEvent, Heartbeat, Monitor, Outgoing, PREFIX};
+use crate::publish::outbox::Dispatched;
+use crate::publish::replicated_state::ReplicatedState;
 use crate::support::Random;
-use crate::watcher::daemon::{AuxState, Config, Input, Output};
+use crate::watcher::daemon::{
+    AuxState, Config, Daemon, Effect, EpochEnd, Input, Level, LinkNews, Mode, Options, Output, Wake,
+};
+use crate::watcher::election::PeerMessage;
 
 const START: i64 = 1_795_380_222_000;
 const INTERVAL: i64 = 1_000;

@@ -3,7 +3,7 @@
 //! messages at any moment. Every server fault must be published, in order and in one incident, whichever
 //! watcher is active.
 //!
-//! The watchers are real [`metawatch::daemon::Daemon`]s, which make all decisions. Everything that carries
+//! The watchers are real [`crate::watcher::daemon::Daemon`]s, which make all decisions. Everything that carries
 //! out their effects is simulated: the files, the connections, the messages between watchers, the clocks and
 //! the servers. One simulation is a `Story`, and each watcher in it is a `Node`. A watcher is *blind* while
 //! it gets no replies from the servers.
@@ -27,9 +27,8 @@ mod story;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use metawatch::alert::State;
-
 use super::seeds;
+use crate::decide::alert::State;
 use story::Story;
 
 /// One step of the simulated time, in milliseconds.

@@ -1,6 +1,13 @@
 //! Helpers for all kinds of tests: golden files, a seeded random source, and constructors for the `Pipeline`
 //! that turns polls into alerts.
 
+pub(crate) mod process;
+#[cfg(test)]
+pub(crate) mod raw_http;
+#[cfg(test)]
+pub(crate) mod schema;
+
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,6 +16,13 @@ use metawatch::event::{AlertEvent, Monitor, PREFIX};
 use metawatch::pipeline::{Pipeline, Settings};
 use metawatch::rules::Rules;
 use serde_json::Value;
+
+/// The commits of all releases, oldest first. Each has a directory in `tests/data/releases`.
+pub(crate) const RELEASES: [&str; 19] = [
+    "ae79cf5", "56180db", "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2",
+    "be830ff", "0ae168f", "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833",
+    "4902ce3",
+];
 
 /// Durations that reach exactly 2^64 seconds, on which humantime 2.4 panics.
 pub(crate) const OVERFLOWING_DURATIONS: [&str; 6] = [
@@ -50,6 +64,14 @@ pub(crate) fn files(below: &str, ending: &str) -> Vec<PathBuf> {
     found.sort();
     assert!(!found.is_empty(), "no *{ending} below tests/data/{below}");
     found
+}
+
+/// Returns the text in a gzipped file.
+pub(crate) fn gunzipped(file: &Path) -> String {
+    let mut text = String::new();
+    let packed = std::fs::File::open(file).expect("a recording");
+    flate2::read::GzDecoder::new(packed).read_to_string(&mut text).expect("a whole recording");
+    text
 }
 
 /// Whether golden files are to be rewritten.

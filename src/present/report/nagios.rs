@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use super::{CheckReport, FINDINGS_MAX, GroupNumbers, Report};
 use crate::base::name::{printable, shortened};
-pub use crate::compat::present::nagios_page as page;
 use crate::publish::event::GROUPS_NAMED_MAX;
 
 /// The maximum size of the summary, in bytes. If the per-group performance data exceeds this size, totals are

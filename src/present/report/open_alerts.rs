@@ -194,7 +194,7 @@ mod tests {
             Settings { rules: rules.clone(), life: Default::default(), monitor, prefix: "m".into() };
         let (mut cluster, mut pipeline) = (FakeCluster::new(3, &[]), Pipeline::new(settings));
         let gathered = cluster.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
-        let result = pipeline.run_epoch(&gathered);
+        let result = pipeline.step(&gathered);
         let result = chosen.selected(&result);
         let assessment = Assessment::new(&result, pipeline.alert_table());
         // The alert is in the format of a 0.2.0 watcher, which sends no summary, cause or advice.

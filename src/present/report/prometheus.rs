@@ -10,7 +10,6 @@ use super::exposition::{Exposition, Family, Format, number};
 use super::numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
 use super::{CheckReport, FindingReport, Report};
 use crate::base::code;
-pub use crate::compat::present::prometheus_page as page;
 use crate::decide::check::{CHECKS, Verdict};
 use crate::decide::impact::AssetReport;
 use crate::observe::wire::Row;

@@ -4,11 +4,9 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use crate::base::name::{Name, join_some};
-pub use crate::compat::present::only_problems;
-pub use crate::compat::present::remarks::only_groups;
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::view::GroupView;
-use crate::pipeline::{EpochResult, Step};
+use crate::pipeline::Step;
 
 /// How many existing groups to suggest when `--group` names an unknown one.
 const SUGGESTIONS_MAX: usize = 5;
@@ -74,27 +72,27 @@ impl ChosenGroups {
             || self.keys.iter().any(|known| known.as_str() == key)
     }
 
-    /// Returns `result`, filtered to the selected groups.
-    pub(crate) fn selected<'a>(&self, result: &'a EpochResult) -> Cow<'a, EpochResult> {
-        let mut result = Cow::Borrowed(result);
+    /// Returns `step`, filtered to the selected groups.
+    pub(crate) fn selected<'a>(&self, step: &'a Step) -> Cow<'a, Step> {
+        let mut step = Cow::Borrowed(step);
         if !self.names.is_empty() {
-            self.select(result.to_mut());
+            self.select(step.to_mut());
         }
-        result
+        step
     }
 
     /// Removes all groups that are not selected, and the findings and remarks about them.
-    fn select(&self, EpochResult { step, remarks, .. }: &mut EpochResult) {
-        remarks.select(&step.view, |key| self.contains(key.as_str()));
-        remarks.list_in(&mut step.view);
+    fn select(&self, step: &mut Step) {
+        step.remarks.select(&step.view, |key| self.contains(key.as_str()));
+        step.remarks.list_in(&mut step.view);
         retain(step, |key| self.contains(key));
     }
 }
 
-/// Filters `result` to the groups with these names or domains. An empty list keeps all groups. Fails if a
+/// Filters `step` to the groups with these names or domains. An empty list keeps all groups. Fails if a
 /// name matches neither a group in the view nor a group that the watcher reports as unreachable.
 pub(crate) fn select_known_groups(
-    result: &mut EpochResult,
+    step: &mut Step,
     names: &[String],
     watcher: Option<&WatcherReport>,
 ) -> Result<(), UnknownGroup> {
@@ -102,8 +100,8 @@ pub(crate) fn select_known_groups(
         let mut chosen = ChosenGroups::new(names);
         let unreachable = || watcher.into_iter().flat_map(WatcherReport::unreachable);
         chosen.names.retain(|name| unreachable().all(|(key, _)| key.as_str() != name));
-        chosen.learn(&result.step)?;
-        ChosenGroups { names: names.to_vec(), ..chosen }.select(result);
+        chosen.learn(&step)?;
+        ChosenGroups { names: names.to_vec(), ..chosen }.select(step);
     }
     Ok(())
 }

@@ -4,7 +4,6 @@ use super::style::{Style, Tone};
 use super::{FINDINGS_MAX, FindingReport, Report, Status};
 use crate::base::code;
 use crate::base::name::{NAMES_LISTED_MAX, ShortNames, printable};
-pub use crate::compat::present::text_page as page;
 use crate::decide::advice::Advice;
 use crate::present::text::names::in_explanation;
 use crate::publish::event::runbook_command;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::style::ago;
 use crate::base::name::{join_some, thousands};
-pub use crate::compat::present::peer_state as state;
 use crate::decide::asset_text::counted;
 use crate::decide::check::{CauseKind, Verdict, Witness};
 use crate::observe::view::{Answer, Contact, Opinion, PeerView, Route};

@@ -5,7 +5,6 @@
 //! servers and leaders are in `_info` series. A peer is identified by its id, a group by its name and domain.
 
 use super::numbers::{GroupSeries, Numbers, ROLES, Seen};
-pub use crate::compat::present::metrics_page as page;
 use crate::present::report::exposition::{Exposition, Format};
 use crate::present::report::numbers::GroupNumbers;
 use crate::present::report::prometheus::{self, EpochNumbers};

@@ -14,15 +14,15 @@ fn outputs(in_west: &[u8], fault: impl Fn(&mut FakeCluster)) -> (String, SystemS
     cluster.in_west.extend(in_west);
     for _ in 0..60 {
         let gathered = cluster.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
-        let (result, now) = (pipeline.run_epoch(&gathered), cluster.now);
-        let mut events = result.step.events.iter().map(|event| json!(event.document()));
+        let (result, now) = (pipeline.step(&gathered), cluster.now);
+        let mut events = result.events.iter().map(|event| json!(event.document()));
         if let Some(event) = events.find(|it| it["state"] == "firing" && it["peer"]["name"] == "s4") {
             let assets = &AssetOverview::of(&result);
             let assessment = Assessment::new(&result, pipeline.alert_table()).with_assets(assets);
             let check = nagios::render(Report { check: &CheckReport::full(&assessment, 1), assets });
             return (check, status(&pipeline, &assessment, &ChosenGroups::default()), event);
         }
-        if let Some(refresh) = pipeline.keeper().due(&result.step.view, now) {
+        if let Some(refresh) = pipeline.keeper().due(&result.view, now) {
             let snapshot = cluster.snapshot(refresh.begin(now), &refresh.targets);
             pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot), now);
         }

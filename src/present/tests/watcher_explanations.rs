@@ -13,7 +13,7 @@ use crate::decide::diagnosis::Replies;
 use crate::decide::open_alert::OpenAlert;
 use crate::observe::epoch::{Epoch, EpochInput};
 use crate::observe::view::HistoryTimes;
-use crate::pipeline::{EpochResult, Pipeline};
+use crate::pipeline::{Pipeline, Step};
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
 use crate::present::report::selection::ChosenGroups;
@@ -28,7 +28,7 @@ use crate::support::{pipeline, pipeline_with};
 pub(super) struct Observer {
     pub(super) pipeline: Pipeline,
     epochs: u64,
-    last: Option<EpochResult>,
+    last: Option<Step>,
     pub(super) events: Vec<AlertEvent>,
 }
 
@@ -52,8 +52,8 @@ impl Observer {
             epoch.receive(now, EpochInput::Statsz { epoch: self.epochs, payload: reply.as_bytes() });
         }
         let ended = epoch.ended(now.plus(Duration::from_secs(60))).unwrap();
-        let result = self.last.insert(self.pipeline.run_epoch(&epoch.close(now, ended)));
-        self.events.extend(result.step.events.iter().map(|outgoing| outgoing.event.clone()));
+        let result = self.last.insert(self.pipeline.step(&epoch.close(now, ended)));
+        self.events.extend(result.events.iter().map(|outgoing| outgoing.event.clone()));
     }
 
     pub(super) fn assessment(&self) -> Assessment<'_> {
@@ -349,7 +349,7 @@ fn server_reply_overrides_cause_in_watcher_alert() {
     }
     let mut command = System::after(&[]).command(false);
     command.adopt(&alerts);
-    assert!(command.last.unwrap().step.findings.iter().all(|finding| finding.verdict.is_well()));
+    assert!(command.last.unwrap().findings.iter().all(|finding| finding.verdict.is_well()));
 }
 
 #[test]

@@ -567,10 +567,5 @@ impl MessageOrder {
     }
 }
 
-// Deprecated alias for the name in release ae79cf5.
-#[doc(hidden)]
-#[deprecated(note = "use `Novelty`")]
-pub type Heard = Novelty;
-
 #[cfg(test)]
 mod tests;

@@ -141,18 +141,19 @@ impl LimitFlags {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::cli::{Cli, Command, parse};
+    use crate::shell::commands::{Action, CommandLine};
 
-    fn parsed(words: &str) -> Result<Cli, String> {
+    fn parsed(words: &str) -> Result<CommandLine, String> {
         let words = std::iter::once("metawatch").chain(words.split_whitespace());
-        parse(words.map(Into::into)).map_err(|refused| refused.error.to_string())
+        CommandLine::read(&words.map(Into::into).collect::<Vec<_>>())
+            .map_err(|refused| refused.error.to_string())
     }
 
     #[track_caller]
     fn assert_chosen(words: &str, expected: Option<&[&str]>) {
         let cli = parsed(&format!("check {words}")).expect("a command");
-        let Some(Command::Check(flags)) = cli.command else { panic!("no check") };
-        let codes = flags.rules.limits.checks().map(|codes| codes.into_iter().collect::<Vec<_>>());
+        let Some(Action::Check(args)) = cli.action else { panic!("no check") };
+        let codes = args.flags.rules.limits.checks().map(|codes| codes.into_iter().collect::<Vec<_>>());
         assert_eq!(codes.as_deref(), expected, "{words}");
     }
 

@@ -116,11 +116,11 @@ fn check_report(
         args.assets.prefix(),
         query,
     )?;
-    selection::select_known_groups(&mut observation.result, groups, watcher_reply.as_ref().ok())?;
+    selection::select_known_groups(&mut observation.step, groups, watcher_reply.as_ref().ok())?;
     let group_names = watcher_reply.as_ref().map(|report| report.names.clone()).unwrap_or_default();
-    let is_vouched_for = watcher_reply.as_ref().is_ok_and(|it| it.vouches_for(&observation.result.step.view));
-    let alerts = adopt_causes(&mut observation.result, watcher_reply, groups, &rules(&flags.rules));
-    let is_ok = Assessment::new(&observation.result, &observation.alerts).status == Status::Ok
+    let is_vouched_for = watcher_reply.as_ref().is_ok_and(|it| it.vouches_for(&observation.step.view));
+    let alerts = adopt_causes(&mut observation.step, watcher_reply, groups, &rules(&flags.rules));
+    let is_ok = Assessment::new(&observation.step, &observation.alerts).status == Status::Ok
         && !alerts.iter().any(OpenAlert::is_critical);
     let may_be_broken =
         !is_vouched_for || health.have_errors() || alerts.iter().any(|it| it.check == ASSETS_BROKEN.code);
@@ -132,18 +132,18 @@ fn check_report(
         Default::default()
     };
     if is_ok {
-        health.note_unchecked(&mut observation.result);
-        health.warn_of_unlisted(&mut observation.result, |target| {
+        health.note_unchecked(&mut observation.step);
+        health.warn_of_unlisted(&mut observation.step, |target| {
             inventories.values().any(|it| it.has_listed(target.peer, &target.run))
         });
     }
-    let assessment = Assessment::new(&observation.result, &observation.alerts);
+    let assessment = Assessment::new(&observation.step, &observation.alerts);
     let build = if only_problems { CheckReport::brief } else { CheckReport::full };
     let assessment = assessment.with_assets(&assets);
     let report =
         build(&assessment, observation.epochs.into()).with_alerts(&alerts, &assessment, &rules(&flags.rules));
     let report = with_connection(report, connection.as_ref(), &args.assets);
-    let names = names::of_view(&observation.result.step.view, screen);
+    let names = names::of_view(&observation.step.view, screen);
     // Skip the destructors. The process is about to exit, and the OS frees the memory faster.
     std::mem::forget(observation);
     Ok((report, assets, names))

@@ -7,7 +7,7 @@ use crate::decide::asset_text::describe_unchecked;
 use crate::observe::asset_snapshot::{AccountNames, HealthCheck, TargetServer};
 use crate::observe::inventory::is_too_large;
 use crate::observe::view::RemarkKind;
-use crate::pipeline::{EpochResult, Step};
+use crate::pipeline::Step;
 use crate::present::report::selection::ChosenGroups;
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::FailoverHandle;
@@ -51,7 +51,7 @@ impl HealthChecks {
     }
 
     /// Adds a note about servers that host streams, but whose health check is missing or incomplete.
-    pub(super) fn note_unchecked(&self, result: &mut EpochResult) {
+    pub(super) fn note_unchecked(&self, step: &mut Step) {
         let with_streams =
             self.0.iter().filter(|(target, _)| target.totals.is_some_and(|totals| totals.0 > 0));
         let unchecked = with_streams.filter_map(|(it, check)| {
@@ -61,24 +61,20 @@ impl HealthChecks {
             ))
         });
         for text in describe_unchecked(unchecked) {
-            result.remark(RemarkKind::Note, text);
+            step.remark(RemarkKind::Note, text);
         }
     }
 
     /// Warns about each server whose health check reported an error that we couldn't verify, because listing
     /// the server's streams failed.
-    pub(super) fn warn_of_unlisted(
-        &self,
-        result: &mut EpochResult,
-        is_listed: impl Fn(&TargetServer) -> bool,
-    ) {
+    pub(super) fn warn_of_unlisted(&self, step: &mut Step, is_listed: impl Fn(&TargetServer) -> bool) {
         for (target, check) in self.0.iter().filter(|(target, _)| !is_listed(target)) {
             let Some(key) = check.iter().flat_map(|check| check.health_errors.keys()).next() else {
                 continue;
             };
             let (name, asset) = (&target.name, key.label(&AccountNames::new()));
             let text = format!("{name} reports {asset} as unhealthy, but its streams could not be listed");
-            result.remark(RemarkKind::Warning, text);
+            step.remark(RemarkKind::Warning, text);
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::shell::cli::values;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::inventory::{self, Collected};
-use crate::shell::one_shot::{self, FullObservation, ObservationResult, ObserveUntil};
+use crate::shell::one_shot::{self, Observation, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report::{self, Out};
 use crate::tools::asset_reports::ImpactList;
 
@@ -65,21 +65,17 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
     let screen = out.is_terminal().then(|| out.columns());
     let (list, names) = block_on(async {
         let how = ObserveUntil::UntilSettled { progress: &mut progress };
-        let ObservationResult {
-            observation: FullObservation { mut result, alerts, .. },
-            connection,
-            nats,
-            ..
-        } = one_shot::observe_within(&config, settings, how, None, Some(&flags.prefix)).await?;
+        let ObservationResult { observation: Observation { mut step, alerts, .. }, connection, nats, .. } =
+            one_shot::observe_within(&config, settings, how, None, Some(&flags.prefix)).await?;
         let mut watcher = match nats {
-            Some(nats) => report_for(&nats, &flags.prefix, &result.step.view).await.unwrap_or_default(),
+            Some(nats) => report_for(&nats, &flags.prefix, &step.view).await.unwrap_or_default(),
             None => WatcherReport::default(),
         };
-        selection::select_known_groups(&mut result, &flags.group, Some(&watcher))?;
+        selection::select_known_groups(&mut step, &flags.group, Some(&watcher))?;
         let chosen = selection::ChosenGroups::new(&flags.group);
         watcher.groups.retain(|group| chosen.contains(group.name.as_str()));
         watcher.alerts.retain(|alert| chosen.contains(&alert.group));
-        let step = result.step;
+        let step = step;
         if is_too_large(&step.view) {
             let message = format!("cannot list the streams of more than {PEERS_MAX} peers at once");
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));

@@ -17,7 +17,7 @@ use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_report::{GroupNames, WatcherReport};
 use crate::observe::inventory::Inventories;
 use crate::observe::view::{GroupView, RemarkKind};
-use crate::pipeline::{EpochResult, Settings, Step};
+use crate::pipeline::{Settings, Step};
 use crate::present::assets::AssetOverview;
 use crate::present::report::CheckReport;
 use crate::present::report::settled::SETTLED;
@@ -29,7 +29,7 @@ use crate::shell::nats::ask_watcher::NoResponse;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::inventory::{self, Collected};
-use crate::shell::one_shot::{self, FullObservation, ObservationResult, ObserveUntil};
+use crate::shell::one_shot::{self, Observation, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report;
 
 #[derive(Debug, Default, clap::Args)]
@@ -59,7 +59,7 @@ impl AssetFlags {
 /// `--deadline`. Any that are broken although their servers are running, or have lost messages, are added to the
 /// findings, so that the command never shows OK while a stream is down.
 pub(super) fn assets(
-    observation: &mut FullObservation,
+    observation: &mut Observation,
     flags: &AssetFlags,
     group_names: &GroupNames,
     connection: Option<&ConnectConfig>,
@@ -72,8 +72,7 @@ pub(super) fn assets(
     else {
         return Ok(Default::default());
     };
-    let EpochResult { step: Step { view, findings, checks, .. }, check_results, .. } =
-        &mut observation.result;
+    let Step { view, findings, checks, check_results, .. } = &mut observation.step;
     let [is_chosen, is_loss_chosen] =
         [ASSETS_BROKEN.code, MESSAGES_LOST.code].map(|code| checks.iter().any(|check| check.code == code));
     let broken = |group: &GroupView, inventories: &Inventories| {
@@ -104,7 +103,7 @@ pub(super) fn assets(
     let reports = impact::reports(&inventories, view, findings, &observation.alerts, true);
     let overview = AssetOverview::new(&reports, view, &check_results.groups_with_local_impact());
     if is_chosen || is_loss_chosen {
-        observation.result.warn_of_orphans(&inventories);
+        observation.step.warn_of_orphans(&inventories);
     }
     Ok((overview, inventories))
 }
@@ -118,31 +117,31 @@ pub(super) enum PollDepth {
     Verdict(Option<Duration>),
 }
 
-/// Copies the failure causes diagnosed by a running watcher into `result`, so that the command's output
+/// Copies the failure causes diagnosed by a running watcher into `step`, so that the command's output
 /// agrees with the notification that the user received. Returns the watcher's alerts about the selected
 /// `groups`.
 pub(super) fn adopt_causes(
-    result: &mut EpochResult,
+    step: &mut Step,
     watcher_reply: Result<WatcherReport, NoResponse>,
     groups: &[String],
     rules: &Rules,
 ) -> Vec<OpenAlert> {
     if matches!(watcher_reply, Err(NoResponse::TimedOut)) {
         let text = "no watcher responded in time, so open alerts may be missing";
-        result.remark(RemarkKind::Note, text.to_owned());
+        step.remark(RemarkKind::Note, text.to_owned());
     }
     let report = watcher_reply.unwrap_or_default();
-    if let Some(unreachable) = report.unreachable_in(&result.step.view).filter(|_| groups.is_empty()) {
+    if let Some(unreachable) = report.unreachable_in(&step.view).filter(|_| groups.is_empty()) {
         let kind = if unreachable.forbids_ok { RemarkKind::Warning } else { RemarkKind::Caveat };
-        result.remark(kind, unreachable.description());
+        step.remark(kind, unreachable.description());
     }
-    let (mut alerts, view) = (report.alerts, &result.step.view);
+    let (mut alerts, view) = (report.alerts, &step.view);
     alerts.retain(|alert| {
         groups.is_empty()
             || groups.contains(&alert.group)
             || view.group(&alert.group.as_str().into()).is_some()
     });
-    result.adopt_causes(&alerts, rules);
+    step.adopt_causes(&alerts, rules);
     alerts
 }
 
@@ -167,7 +166,7 @@ pub(super) fn observe_and_then(
     depth: PollDepth,
     prefix: &str,
     then: impl AsyncFnOnce(&FailoverHandle, &Step),
-) -> Result<(FullObservation, Option<ConnectConfig>), Failure> {
+) -> Result<(Observation, Option<ConnectConfig>), Failure> {
     if let Some(path) = path {
         let settings = resolving_immediately(one_shot_settings(flags, monitor(invocation.name(), "file")));
         return offline::read(path, settings, &mut report::warn).map(|observation| (observation, None));
@@ -186,12 +185,12 @@ pub(super) fn observe_and_then(
     let ObservationResult { mut observation, pipeline, connection, .. } = block_on(async {
         let result = one_shot::observe_within(&config, settings, how, deadline, Some(prefix)).await?;
         if let Some(nats) = &result.nats {
-            then(nats, &result.observation.result.step).await;
+            then(nats, &result.observation.step).await;
         }
         Ok(result)
     })?;
     if deadline.is_some() {
-        pipeline.conclude(&mut observation.result, SETTLED);
+        pipeline.conclude(&mut observation.step, SETTLED);
     }
     // Skip the destructors. The process is about to exit, and the OS frees the memory faster.
     std::mem::forget(pipeline);

@@ -51,9 +51,9 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
         query,
     )?;
     let (groups, rules) = (&flags.selection.groups, rules(&flags.rules));
-    selection::select_known_groups(&mut observation.result, groups, watcher_reply.as_ref().ok())?;
+    selection::select_known_groups(&mut observation.step, groups, watcher_reply.as_ref().ok())?;
     let group_names = watcher_reply.as_ref().map(|report| report.names.clone()).unwrap_or_default();
-    let alerts = adopt_causes(&mut observation.result, watcher_reply, groups, &rules);
+    let alerts = adopt_causes(&mut observation.step, watcher_reply, groups, &rules);
     let (assets, _) = assets(
         &mut observation,
         &args.assets,
@@ -61,7 +61,7 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
         connection.as_ref().filter(|_| !flags.once),
         || None,
     )?;
-    let assessment = Assessment::new(&observation.result, &observation.alerts).with_assets(&assets);
+    let assessment = Assessment::new(&observation.step, &observation.alerts).with_assets(&assets);
     let report = table::problems(&assessment).with_alerts(&alerts, &assessment, &rules);
     let report = with_connection(report, connection.as_ref(), &args.assets);
     let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };

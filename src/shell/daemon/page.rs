@@ -145,7 +145,7 @@ fn own(
 ) -> StatusDocument {
     let extra_fields =
         ExtraStatusFields { credentials_rejected: daemon.rejection, ..ExtraStatusFields::default() };
-    let Some(result) = daemon.current_result(now) else {
+    let Some(result) = daemon.current(now) else {
         return StatusDocument { extra_fields, ..StatusDocument::default() };
     };
     let assets = AssetOverview::of(result);

@@ -22,7 +22,7 @@ use crate::decide::check::source::Source;
 use crate::decide::check::{Subject, Verdict};
 use crate::observe::view::{Answer, RemarkKind, RemarkScope, label};
 use crate::observe::wire::{JetStream, REPLY_BYTES_MAX, RejectReason, Reply, Row, decode_jsz};
-use crate::pipeline::{EpochResult, Step};
+use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, Status};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::tools::recording::{Player, RecordedEpoch};
@@ -111,10 +111,9 @@ impl<'a> Report<'a> {
     fn evaluate(&self, new_player: &dyn Fn(Source) -> Player) -> Status {
         let Some(reply) = self.as_leader() else { return Status::Unknown };
         let mut player = new_player(Source::LeaderViews { absent: self.absent().collect() });
-        let mut result =
-            player.run_epoch(&RecordedEpoch { replies: vec![&reply], ..RecordedEpoch::of_replies() });
-        LatestResponses::default().correct(&mut result);
-        Assessment::new(&result, player.pipeline().alert_table()).status
+        let mut step = player.play(&RecordedEpoch { replies: vec![&reply], ..RecordedEpoch::of_replies() });
+        LatestResponses::default().correct(&mut step);
+        Assessment::new(&step, player.pipeline().alert_table()).status
     }
 
     /// Converts the meta leader's `/jsz` response into the equivalent NATS `JSZ` reply. Returns `None` for
@@ -210,8 +209,8 @@ impl LatestResponses {
 
     /// Corrects the findings about followers, which the pipeline sees as unresponsive although they were
     /// simply never queried. A follower counts as healthy if the leader has heard from it recently.
-    pub(super) fn correct(&self, result: &mut EpochResult) {
-        let Step { view, findings, heartbeat, .. } = &mut result.step;
+    pub(super) fn correct(&self, step: &mut Step) {
+        let Step { view, findings, heartbeat, .. } = step;
         let has_recent_contact = |row: &Row| row.last_contact().is_some_and(|ago| ago <= HEARD_LATELY);
         let mut unheard = BTreeSet::new();
         findings.retain_mut(|finding| {
@@ -231,24 +230,24 @@ impl LatestResponses {
         (heartbeat.epoch.expected, heartbeat.epoch.missing) = (heartbeat.epoch.heard, Vec::new());
         let limits = "this is only the leader's view at one moment, so it doesn't show the other servers' load or \
                       routes, or whether they respond";
-        result.remarks.add(RemarkKind::Caveat, RemarkScope::System, limits.to_owned());
+        step.remarks.add(RemarkKind::Caveat, RemarkScope::System, limits.to_owned());
         if !unheard.is_empty() {
             let caveat = format!(
                 "the leader has not heard from {} since the last election. That is normal just after an election, but \
                  means an outage if it is still so 10 seconds later",
                 join_some(unheard)
             );
-            result.remarks.add(RemarkKind::Caveat, RemarkScope::System, caveat);
+            step.remarks.add(RemarkKind::Caveat, RemarkScope::System, caveat);
         }
         if self.has_unordered_views {
             let caveat = "the input shows a meta group more than once and no timestamps show which state is the \
                           latest, so only the worst occurrence was evaluated";
-            result.remarks.add(RemarkKind::Caveat, RemarkScope::System, caveat.to_owned());
+            step.remarks.add(RemarkKind::Caveat, RemarkScope::System, caveat.to_owned());
         }
         for (domain, dissenters) in &self.dissenters {
             let warning = format!("the file also contains the /jsz of {dissenters}");
-            result.remarks.add(RemarkKind::Warning, RemarkScope::Domain(domain.clone()), warning);
+            step.remarks.add(RemarkKind::Warning, RemarkScope::Domain(domain.clone()), warning);
         }
-        result.remarks.list_in(&mut result.step.view);
+        step.remarks.list_in(&mut step.view);
     }
 }

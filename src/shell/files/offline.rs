@@ -4,23 +4,22 @@ use std::path::Path;
 
 use super::reader::{InputReader, PlaybackResult, Purpose};
 use super::replay::ReplaySink;
-pub use crate::compat::present::shell::observe_file as observe;
 use crate::pipeline::Settings;
 use crate::publish::event::Outgoing;
 use crate::shell::failure::Failure;
-use crate::shell::one_shot::FullObservation;
+use crate::shell::one_shot::Observation;
 
 /// Runs everything in `path` through the pipeline. Unreadable lines are passed to `report_unreadable`.
 pub(crate) fn read(
     path: &Path,
     settings: Settings,
     report_unreadable: &mut dyn FnMut(&str),
-) -> Result<FullObservation, Failure> {
+) -> Result<Observation, Failure> {
     let PlaybackResult { result, player, counts } =
         InputReader::new(path, Purpose::Verdict, settings, None, &mut UnreadableLineSink(report_unreadable))
             .read()?;
     let epochs = u32::try_from(counts.epochs).unwrap_or(u32::MAX);
-    Ok(FullObservation { result, alerts: player.pipeline().alert_table().clone(), epochs })
+    Ok(Observation { step: result, alerts: player.pipeline().alert_table().clone(), epochs })
 }
 
 /// Passes on the unreadable lines, and drops the events.

@@ -21,7 +21,7 @@ use super::values::{ReadBuffer, VALUE_BYTES_MAX, is_of_other_endpoint, sent_at, 
 use crate::decide::check::Verdict;
 use crate::decide::check::source::Source;
 use crate::observe::view::RemarkKind;
-use crate::pipeline::{EpochResult, Settings};
+use crate::pipeline::{Settings, Step};
 use crate::publish::event::Outgoing;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
@@ -74,7 +74,7 @@ pub(super) enum Purpose {
 
 /// The check results, the pipeline and the counters after the last poll in a file has been replayed.
 pub(super) struct PlaybackResult {
-    pub(super) result: EpochResult,
+    pub(super) result: Step,
     pub(super) player: Player,
     pub(super) counts: Replayed,
 }
@@ -96,7 +96,7 @@ pub(super) struct InputReader<'a> {
     port_responses: Vec<Box<RawValue>>,
     held_bytes: usize,
     player: Option<Player>,
-    last: Option<EpochResult>,
+    last: Option<Step>,
     events: u64,
     bad_lines: BadLines,
     /// The line at which the damaged end of the input begins. Reset if a usable value follows.
@@ -159,7 +159,6 @@ impl<'a> InputReader<'a> {
             return Err(self.input_error("contains no readable poll or server reply"));
         };
         let is_open = result
-            .step
             .findings
             .iter()
             .any(|finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect));
@@ -180,7 +179,7 @@ impl<'a> InputReader<'a> {
         if let Some(line) = self.damaged_tail_line {
             let text = format!(
                 "the end of the file, from line {line} on, is cut off or damaged, so this is the state at {}",
-                result.step.view.epoch.closed
+                result.view.epoch.closed
             );
             result.remark(RemarkKind::Caveat, text);
         }
@@ -391,10 +390,10 @@ impl<'a> InputReader<'a> {
         let has_saved_replies = self.purpose == Purpose::Verdict && self.is_recording != Some(true);
         let source = if has_saved_replies { Source::SavedReplies } else { Source::Polls };
         let player = self.player.take().unwrap_or_else(|| self.new_player(source));
-        let result = self.last.insert(self.player.insert(player).run_epoch(epoch));
+        let result = self.last.insert(self.player.insert(player).play(epoch));
         // The view also has the peers that are remembered from earlier polls.
-        peer_limit::check(result.step.view.groups.iter().map(|group| group.peers.len()).sum(), &self.name)?;
-        for event in &result.step.events {
+        peer_limit::check(result.view.groups.iter().map(|group| group.peers.len()).sum(), &self.name)?;
+        for event in &result.events {
             if !self.is_closed {
                 self.events += 1;
                 self.is_closed = !self.sink.event(event)?;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::reader::{InputReader, Purpose};
 pub use super::reader::{ReplaySink, Replayed};
-pub use crate::compat::shell::replay::replay;
 use crate::pipeline::Settings;
 use crate::shell::failure::Failure;
 
@@ -18,10 +17,6 @@ pub(crate) struct ReplayConfig {
 }
 
 impl ReplayConfig {
-    pub(crate) fn new(settings: Settings) -> Self {
-        Self { settings, interval: None, planned_grace: None }
-    }
-
     /// Replays the recording or the saved server replies in `path`.
     pub(crate) fn replay(self, path: &Path, sink: &mut dyn ReplaySink) -> Result<Replayed, Failure> {
         let mut reader = InputReader::new(path, Purpose::Events, self.settings, self.interval, sink);
@@ -29,8 +24,3 @@ impl ReplayConfig {
         Ok(reader.read()?.counts)
     }
 }
-
-// Deprecated aliases, kept for compatibility with release ae79cf5.
-#[doc(hidden)]
-#[deprecated(note = "use `ReplaySink`")]
-pub use ReplaySink as Audience;

@@ -510,23 +510,3 @@ struct OpenEpoch {
     generation: u64,
     epoch: Epoch,
 }
-
-// Deprecated aliases, kept for compatibility with release ae79cf5.
-#[doc(hidden)]
-#[deprecated(note = "use `CollectorOptions`")]
-pub type Also = CollectorOptions;
-#[doc(hidden)]
-#[deprecated(note = "use `Subscription`")]
-pub type Ear = Subscription;
-#[doc(hidden)]
-#[deprecated(note = "use `NatsTransport`")]
-pub type NatsPort = NatsTransport;
-#[doc(hidden)]
-#[deprecated(note = "use `Capture`")]
-pub type Raw = Capture;
-#[doc(hidden)]
-#[deprecated(note = "use `WakeReason`")]
-pub type Woken = WakeReason;
-#[doc(hidden)]
-#[deprecated(note = "use `Transport`")]
-pub use Transport as Port;

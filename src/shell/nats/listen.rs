@@ -378,10 +378,5 @@ pub(in crate::shell) fn read<T: serde::de::DeserializeOwned>(payload: &[u8]) -> 
     serde_json::from_slice(payload).map_err(|error| printable(&error.to_string()).into_owned())
 }
 
-// Deprecated aliases, kept for compatibility with release ae79cf5.
-#[doc(hidden)]
-#[deprecated(note = "use `ListenEvent`")]
-pub type Told<'a> = ListenEvent<'a>;
-
 #[cfg(test)]
 mod tests;

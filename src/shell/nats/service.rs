@@ -27,7 +27,7 @@ use crate::base::stamp::millis;
 use crate::decide::alert::AlertTable;
 use crate::decide::open_alert::AlertExplanation;
 use crate::decide::watcher_report::KnownGroup;
-use crate::pipeline::{EpochResult, Settings};
+use crate::pipeline::{Settings, Step};
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
 use crate::present::report::CheckReport;
@@ -229,7 +229,7 @@ impl Requests {
     pub(crate) fn receive(
         &mut self,
         incoming: Request,
-        last: Option<&EpochResult>,
+        last: Option<&Step>,
         epochs: u64,
         alerts: &AlertTable,
     ) -> bool {
@@ -250,11 +250,11 @@ impl Requests {
 
     /// Responds to the requests that waited for this epoch. Returns true if some need another epoch, because
     /// a verdict must not be based on a poll that began before the request arrived.
-    pub(crate) fn answer_waiting(&mut self, result: &EpochResult, epochs: u64, alerts: &AlertTable) -> bool {
+    pub(crate) fn answer_waiting(&mut self, result: &Step, epochs: u64, alerts: &AlertTable) -> bool {
         self.cached_responses.clear();
         for incoming in std::mem::take(&mut self.waiting) {
             if incoming.kind == EndpointKind::Check
-                && !result.step.view.epoch.opened.has_reached(incoming.pending.received_at)
+                && !result.view.epoch.opened.has_reached(incoming.pending.received_at)
             {
                 self.waiting.push(incoming);
             } else {
@@ -269,7 +269,7 @@ impl Requests {
     fn response(
         &mut self,
         kind: EndpointKind,
-        result: &EpochResult,
+        result: &Step,
         epochs: u64,
         alerts: &AlertTable,
     ) -> Result<Bytes, ServiceError> {
@@ -544,8 +544,8 @@ fn to_json(response: &impl Serialize) -> Result<Bytes, ServiceError> {
         .map_err(|error| ServiceError { code: 500, why: error.to_string() })
 }
 
-fn overview<'a>(result: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a> {
-    let (heartbeat, assets) = (&result.step.heartbeat, AssetOverview::of(result));
+fn overview<'a>(result: &'a Step, alerts: &AlertTable) -> AlertsReply<'a> {
+    let (heartbeat, assets) = (&result.heartbeat, AssetOverview::of(result));
     let assessment = Assessment::new(result, alerts).with_assets(&assets);
     let alerts = worst_first(alerts);
     let listed = |(index, alert)| Extended {
@@ -565,11 +565,6 @@ fn overview<'a>(result: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a>
         planned_grace_ms: result.planned_grace.map(millis),
     }
 }
-
-// Deprecated aliases, kept for compatibility with release ae79cf5.
-#[doc(hidden)]
-#[deprecated(note = "use `Request`")]
-pub type Asked = Request;
 
 #[path = "../../../tests/fuzz/parsers/requests.rs"]
 #[cfg(all(feature = "cli", any(test, fuzzing)))]

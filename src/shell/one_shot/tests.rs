@@ -27,8 +27,8 @@ async fn check(set_up: impl FnOnce(&Fake)) -> Outcome {
     let mut progress = |text: &str| reported.push(text.to_owned());
     let how = ObserveUntil::UntilSettled { progress: &mut progress };
     let mut observer = OneShotObserver { clock, ..OneShotObserver::new(&config, settings, how, None) };
-    let done = observer.settle(&mut Poller::on(collector, &config, clock), |_, _| false).await;
-    let observation = observer.finish(Some(done)).map(FullObservation::into_observation);
+    let done = observer.settle(&mut Poller::on(collector, &config, clock)).await;
+    let observation = observer.finish(Some(done));
     Outcome { observation, reported, took: clock.now().since(Stamp::new(0, 0)) }
 }
 

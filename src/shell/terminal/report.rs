@@ -277,9 +277,6 @@ pub fn write_file(path: &Path, text: &str) -> Result<(), Failure> {
 }
 
 // Deprecated module paths, kept for compatibility with release ae79cf5.
-#[doc(hidden)]
-#[expect(deprecated, reason = "this keeps the earlier path")]
-pub use crate::compat::report::{json, lines, nagios, prometheus, style, table, text};
 
 #[cfg(test)]
 mod tests {

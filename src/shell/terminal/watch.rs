@@ -17,7 +17,7 @@ use tokio::time::{interval, timeout};
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::observe::view::RemarkKind;
-use crate::pipeline::{EpochResult, Pipeline, Settings, Step};
+use crate::pipeline::{Pipeline, Settings, Step};
 use crate::present::assessment::{Assessment, Status};
 use crate::present::report::selection::ChosenGroups;
 use crate::present::report::style::Style;
@@ -111,53 +111,53 @@ impl Observer {
             watcher,
             rejection,
         };
-        let (result, trouble) = observer.epoch().await;
+        let (step, trouble) = observer.epoch().await;
         if let Some(trouble) = trouble {
             return Err(trouble);
         }
-        observer.chosen.learn(&result.step)?;
-        let mut seen = observer.seen(&result, None);
+        observer.chosen.learn(&step)?;
+        let mut seen = observer.seen(&step, None);
         // If the first poll found a problem, show it immediately. Otherwise check the streams first, so that
         // the screen doesn't show OK while a stream is down.
         if seen.status.status == Status::Ok {
             observer.assets.update(
-                &result,
+                &step,
                 observer.pipeline.alert_table(),
                 &observer.chosen,
                 &observer.config,
             );
             if observer.assets.finds_broken(clock).await {
-                let (result, trouble) = observer.epoch().await;
-                seen = observer.seen(&result, trouble.as_ref());
+                let (step, trouble) = observer.epoch().await;
+                seen = observer.seen(&step, trouble.as_ref());
             }
         }
         Ok((observer, seen))
     }
 
-    async fn epoch(&mut self) -> (EpochResult, Option<Failure>) {
+    async fn epoch(&mut self) -> (Step, Option<Failure>) {
         self.watcher.update_pipeline(&mut self.pipeline, self.clock.now());
         let PollResult { gathered, trouble } =
             self.poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
         self.config.preferred = self.poller.address();
         self.pipeline.confirmed_inventories = Some(self.assets.inventories(gathered.closed));
-        let mut result = self.pipeline.run_epoch(&gathered);
-        let report = self.watcher.report_for(&result.step.view);
+        let mut step = self.pipeline.step(&gathered);
+        let report = self.watcher.report_for(&step.view);
         (self.pipeline.watcher_alerts, self.assets.group_names) = (report.alerts, report.names);
         if self.watcher.has_timed_out {
             let text = "no watcher responded in time, so open alerts may be missing";
-            result.remark(RemarkKind::Note, text.to_owned());
+            step.remark(RemarkKind::Note, text.to_owned());
         }
         self.watcher.request_if_due(gathered.closed);
-        self.totals.take(&result.step.view.epoch);
-        for outgoing in &result.step.events {
+        self.totals.take(&step.view.epoch);
+        for outgoing in &step.events {
             self.recent.take(&outgoing.event);
         }
         // Discard the connection events. The screen shows only their effect on the polls.
         drop(self.poller.collector.take_news());
-        (result, trouble.map(|trouble| self.poller.failure(trouble)))
+        (step, trouble.map(|trouble| self.poller.failure(trouble)))
     }
 
-    fn seen(&self, result: &EpochResult, trouble: Option<&Failure>) -> Seen {
+    fn seen(&self, step: &Step, trouble: Option<&Failure>) -> Seen {
         let context = StatusContext {
             alerts: self.pipeline.alert_table(),
             recent: &self.recent,
@@ -169,7 +169,7 @@ impl Observer {
             login: &self.config.advice_flags(self.config.preferred.as_ref(), self.config.is_admin),
             limits: Limits::SCREEN,
         };
-        let (selected, assets) = (self.chosen.selected(result), self.assets.current());
+        let (selected, assets) = (self.chosen.selected(step), self.assets.current());
         let assessment = Assessment::new(&selected, context.alerts).with_assets(assets);
         let mut status = SystemStatus::of_chosen(&assessment, &self.chosen, &context);
         let mut alerts = self.pipeline.watcher_alerts.clone();
@@ -193,22 +193,21 @@ impl Observer {
                 break;
             }
             let opened = self.clock.now();
-            let (result, trouble) = self.epoch().await;
-            let step = &result.step;
+            let (step, trouble) = self.epoch().await;
             // Ignore the error if a selected group has disappeared. The status shows that none of its peers
             // responds.
-            self.chosen.learn(step).ok();
+            self.chosen.learn(&step).ok();
             if self.follow_ups.is_free()
-                && let Some(follow_up) = self.pipeline.next_requests(step)
+                && let Some(follow_up) = self.pipeline.next_requests(&step)
             {
                 self.follow_ups.ask(follow_up);
             }
-            self.assets.update(&result, self.pipeline.alert_table(), &self.chosen, &self.config);
-            results.send_replace(self.seen(&result, trouble.as_ref()));
+            self.assets.update(&step, self.pipeline.alert_table(), &self.chosen, &self.config);
+            results.send_replace(self.seen(&step, trouble.as_ref()));
             due = opened.plus(step.next_in);
             // While waiting for the next poll, handle the replies to diagnostic requests. The screen shows
             // their effect after that poll.
-            self.wait_handling_replies(step, opened, &mut due, &results).await;
+            self.wait_handling_replies(&step, opened, &mut due, &results).await;
         }
         drop(timeout(CLOSE_MAX, self.poller.collector.close()).await);
     }

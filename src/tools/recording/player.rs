@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 use super::{Item, RecordedEpoch, RecordingClock};
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::diagnosis::{Question, Replies};
-use crate::pipeline::{EpochResult, FollowUp, Pipeline, Settings, Step};
+use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
 use crate::publish::event::Outgoing;
 
 /// How many unreadable lines are reported per reason. Further ones are only counted.
@@ -240,11 +240,6 @@ impl Player {
 
     /// Plays the replies to diagnostic requests that were recorded with `epoch`, and then the epoch itself.
     pub fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Step {
-        self.run_epoch(epoch).step
-    }
-
-    /// Like [`Self::play`], but returns the full `EpochResult` instead of only its `Step`.
-    pub(crate) fn run_epoch(&mut self, epoch: &RecordedEpoch<'_>) -> EpochResult {
         let diagnosed = self.play_follow_up_replies(epoch).unwrap_or_default();
         self.epochs += 1;
         // Keep the epoch numbers increasing. They start over whenever the recorder restarted, and bare
@@ -255,10 +250,10 @@ impl Player {
         let pipeline = &self.pipeline;
         let plan = |opened| pipeline.plan(number, opened, TIMEOUT);
         let gathered = epoch.play(&mut self.clock, Stamp::new(fallback, fallback), plan);
-        let mut result = self.pipeline.run_epoch(&gathered);
-        self.track_follow_up(&result.step);
-        result.step.events.splice(..0, diagnosed);
-        result
+        let mut step = self.pipeline.step(&gathered);
+        self.track_follow_up(&step);
+        step.events.splice(..0, diagnosed);
+        step
     }
 
     /// Tracks the diagnostic requests that a live watcher would send after this epoch. Like a watcher, it

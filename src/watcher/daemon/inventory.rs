@@ -39,12 +39,12 @@ impl Daemon {
 
     fn due_refresh(&mut self, now: Stamp) -> Option<InventoryRefresh> {
         self.current(now).filter(|_| self.is_active(now))?;
-        self.pipeline.keeper().due(&self.last.as_ref()?.step.view, now)
+        self.pipeline.keeper().due(&self.last.as_ref()?.view, now)
     }
 
     fn due_health_round(&mut self, now: Stamp) -> Option<HealthRound> {
         self.current(now).filter(|_| self.is_active(now))?;
-        self.pipeline.keeper().due_health_round(&self.last.as_ref()?.step.view, now)
+        self.pipeline.keeper().due_health_round(&self.last.as_ref()?.view, now)
     }
 
     pub(super) fn handle_health_checks(&mut self, answers: HealthResponses, now: Stamp) {

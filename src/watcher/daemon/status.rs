@@ -7,7 +7,7 @@ use super::effect::Line;
 use super::loss_counters::LossKind;
 use crate::base::stamp::Stamp;
 use crate::observe::view::ClusterView;
-use crate::pipeline::{EpochResult, Step};
+use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, reasons};
 use crate::present::status::numbers::{LeaderChanges, Numbers, Seen};
 use crate::present::status::vitals::Vitals;
@@ -94,7 +94,7 @@ impl Daemon {
     }
 
     fn assessment(&self, now: Stamp) -> Option<Assessment<'_>> {
-        Some(Assessment::new(self.current_result(now)?, self.pipeline.alert_table()))
+        Some(Assessment::new(self.current(now)?, self.pipeline.alert_table()))
     }
 
     /// Returns the status of the assessed system and of this watcher.
@@ -104,12 +104,8 @@ impl Daemon {
 
     /// Returns the result of the last epoch, unless that is outdated or this watcher has stopped polling.
     pub fn current(&self, now: Stamp) -> Option<&Step> {
-        self.current_result(now).map(|result| &result.step)
-    }
-
-    pub(crate) fn current_result(&self, now: Stamp) -> Option<&EpochResult> {
         let limit = FRESH.max(self.pipeline.settings().rules.interval * 4);
-        let last = self.last_result().filter(|last| now.since(last.step.view.epoch.closed) <= limit);
+        let last = self.last().filter(|last| now.since(last.view.epoch.closed) <= limit);
         last.filter(|_| self.coordinator.collects(now))
     }
 

@@ -1,21 +1,16 @@
-//! Checks that events and states from a future version can be read, and that a program written for release
-//! ae79cf5 still compiles.
+//! Checks that events and states from a future version can be read.
 
 use std::time::Duration;
 
-use metawatch::alert::Reason;
-use metawatch::check::CauseKind;
-use metawatch::event::AlertEvent;
-use metawatch::stamp::Stamp;
 use serde_json::{Value, json};
 
 use super::SCHEMA;
+use crate::base::stamp::Stamp;
 use crate::core::scenarios::BEGIN_NS;
+use crate::decide::alert::Reason;
+use crate::decide::check::CauseKind;
+use crate::publish::event::AlertEvent;
 use crate::support::{path, pipeline};
-
-#[expect(deprecated, dead_code, reason = "it only has to compile")]
-#[path = "../../data/releases/ae79cf5/offline.rs"]
-mod offline;
 
 fn future_event() -> Value {
     let text = std::fs::read(path("events/v1/meta_001-firing-diagnosed.json")).unwrap();

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use metawatch::alert::State;
 use serde_json::{Value, json};
 
 use super::play::{lines, play_lines, read};
+use crate::decide::alert::State;
 use crate::support::path;
 
 /// Plays a recording, and returns a function that looks up the firing events about a server.

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use metawatch::event::Outgoing;
-
 use super::play::{Line, Played, play_lines};
 use super::{Recording, SECOND, all, check_no_false_offline, check_no_resolution_without_leader, outages};
+use crate::publish::event::Outgoing;
 use crate::support::Random;
 
 const SEED: u64 = 20_261_122;

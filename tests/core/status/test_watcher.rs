@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use metawatch::epoch::{Epoch, EpochInput};
-use metawatch::event::Monitor;
-use metawatch::pipeline::{Pipeline, Step};
-use metawatch::report::selection::ChosenGroups;
-use metawatch::screen::Viewer;
-use metawatch::stamp::Stamp;
-use metawatch::status::numbers::{LeaderChanges, Numbers, Seen};
-use metawatch::status::{Limits, PublishingStatus, RecentEvents, StatusContext, SystemStatus, Totals};
-
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Epoch, EpochInput};
+use crate::pipeline::{Pipeline, Step};
+use crate::present::assessment::Assessment;
+use crate::present::report::selection::ChosenGroups;
+use crate::present::screen::Viewer;
+use crate::present::status::numbers::{LeaderChanges, Numbers, Seen};
+use crate::present::status::{Limits, PublishingStatus, RecentEvents, StatusContext, SystemStatus, Totals};
+use crate::publish::event::Monitor;
 use crate::simulation::model::{Group, World, server};
 use crate::support::pipeline;
 
@@ -74,11 +74,15 @@ impl TestWatcher {
 
     pub(crate) fn status(&self) -> SystemStatus {
         let publishing = PublishingStatus { role: "active", watchers: 1, ..PublishingStatus::default() };
-        self.with_context(|step, context| SystemStatus::new(step, Some(publishing), context))
+        self.with_context(|step, context| {
+            SystemStatus::of(&Assessment::new(step, context.alerts), Some(publishing), context)
+        })
     }
 
     pub(crate) fn status_of(&self, chosen: &ChosenGroups) -> SystemStatus {
-        self.with_context(|step, context| SystemStatus::of_groups(step, chosen, context))
+        self.with_context(|step, context| {
+            SystemStatus::of_chosen(&Assessment::new(&chosen.selected(step), context.alerts), chosen, context)
+        })
     }
 
     /// Returns the current state as input for the metrics.
@@ -96,7 +100,9 @@ impl TestWatcher {
             reconnects: 0,
             publishing: PublishingStatus::default(),
             losses: vec![("replies", 0)],
-            seen: Some(self.with_context(|step, context| Seen::new(step, &self.leaders, context))),
+            seen: Some(self.with_context(|step, context| {
+                Seen::of(&Assessment::new(step, context.alerts), &self.leaders)
+            })),
         }
     }
 

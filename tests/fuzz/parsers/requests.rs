@@ -43,7 +43,7 @@ fn cluster() -> FakeCluster {
 
 /// What a watcher knows after one of three servers has died.
 struct Outage {
-    result: EpochResult,
+    result: Step,
     alerts: AlertTable,
     assets: AssetReports,
     incidents: IncidentLog,
@@ -59,13 +59,12 @@ impl Outage {
         let (mut incidents, mut last) = (IncidentLog::default(), None);
         for second in 0..30 {
             world.dead.extend((second == 10).then_some(3));
-            let result =
-                pipeline.run_epoch(&world.epoch(|number, now, limit| pipeline.plan(number, now, limit)));
-            if let Some(refresh) = pipeline.keeper().due(&result.step.view, world.now) {
+            let result = pipeline.step(&world.epoch(|number, now, limit| pipeline.plan(number, now, limit)));
+            if let Some(refresh) = pipeline.keeper().due(&result.view, world.now) {
                 let snapshot = world.snapshot(refresh.begin(world.now), &refresh.targets);
                 pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot), world.now);
             }
-            for event in &result.step.events {
+            for event in &result.events {
                 incidents.record(event);
             }
             last = Some(result);
@@ -87,7 +86,7 @@ impl Outage {
     /// Does the work of a round, with simulated servers.
     fn answer(&self, query: &AssetQuery, names: bool) -> Result<Bytes, ServiceError> {
         match query {
-            AssetQuery::Impact(filter) => query::impact(filter, &self.result.step.view, &self.assets, names),
+            AssetQuery::Impact(filter) => query::impact(filter, &self.result.view, &self.assets, names),
             AssetQuery::OkToStop(stop) => {
                 let decision = fixture::gather(&mut cluster(), stop, fixture::answer).decision(stop);
                 query::response(&StopReport::new(stop, &decision), names)
@@ -100,7 +99,7 @@ impl Outage {
         let pending = PendingRequest {
             reply: "_INBOX.a".into(),
             endpoint: Arc::new(Endpoint::new(name, "metawatch")),
-            received_at: self.result.step.view.epoch.opened,
+            received_at: self.result.view.epoch.opened,
             span: tracing::Span::none(),
         };
         let error_counts = Arc::default();

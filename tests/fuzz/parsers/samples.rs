@@ -5,13 +5,12 @@ use std::io::{Read, Write};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use metawatch::election::{Election, WatcherIdentity};
-use metawatch::pipeline::{Settings, Step};
-use metawatch::recording::{Item, Player, RecordedEpoch, items};
-use metawatch::replicated_state::ReplicatedState;
-use metawatch::stamp::Stamp;
-
+use crate::base::stamp::Stamp;
+use crate::pipeline::{Settings, Step};
+use crate::publish::replicated_state::ReplicatedState;
 use crate::support::{files, path, pipeline};
+use crate::tools::recording::{Item, Player, RecordedEpoch, items};
+use crate::watcher::election::{Election, WatcherIdentity};
 
 type Samples = Vec<Vec<u8>>;
 

@@ -1,22 +1,24 @@
 //! One fuzz target for each of metawatch's parsers. None of them opens a connection.
 
-use metawatch::election::PeerMessage;
-use metawatch::event::incidents::Incidents;
-use metawatch::name::{Name, PeerId, is_subject, printable, subject_token};
-use metawatch::recording::{RecordingClock, items};
-use metawatch::replicated_state::ReplicatedState;
-use metawatch::report::{CheckReport, nagios, prometheus};
-use metawatch::shell::config::{ConnectConfig, ConnectFlags, Env};
-use metawatch::shell::{cli, offline};
-use metawatch::stamp::{Stamp, parse_wall_ns};
-use metawatch::view::HistoryTimes;
-use metawatch::wire::health::{decode_healthz, decode_raftz};
-use metawatch::wire::{self, Changes, Reject, Templates, decode_jsz};
-
 use super::samples::{self, SECOND};
 use super::{Target, assets};
+use crate::base::name::{Name, PeerId, is_subject, printable, subject_token};
+use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::observe::view::HistoryTimes;
+use crate::observe::wire::health::{decode_healthz, decode_raftz};
+use crate::observe::wire::{self, Changes, Reject, Templates, decode_jsz};
+use crate::present::assessment::Assessment;
+use crate::present::assets::AssetOverview;
+use crate::present::report::{CheckReport, Report, nagios, prometheus};
+use crate::publish::event::incidents::Incidents;
+use crate::publish::replicated_state::ReplicatedState;
+use crate::shell::commands::CommandLine;
+use crate::shell::files::offline;
+use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env};
 use crate::shell::nats::service::fuzz as requests;
 use crate::support::pipeline;
+use crate::tools::recording::{RecordingClock, items};
+use crate::watcher::election::PeerMessage;
 
 /// All fuzz targets.
 pub const TARGETS: &[Target] = &[
@@ -117,15 +119,15 @@ fn file(_: &[u8], input: &[u8]) -> bool {
     assert!(items(input, 1).count() <= input.len());
     let (file, mut complaints) = (tempfile::NamedTempFile::new().expect("a file"), Vec::new());
     std::fs::write(&file, input).expect("a file");
-    let seen =
-        offline::observe(file.path(), samples::settings(), &mut |text| complaints.push(text.to_owned()));
+    let seen = offline::read(file.path(), samples::settings(), &mut |text| complaints.push(text.to_owned()));
     complaints.extend(seen.as_ref().err().map(ToString::to_string));
     assert!(complaints.len() <= 50);
     complaints.iter().for_each(|complaint| check_message(complaint));
     let Ok(seen) = seen else { return false };
-    let report = CheckReport::new(&seen.step, seen.epochs.into(), &seen.alerts);
-    nagios::page(&report).lines().for_each(|line| assert!(!line.contains(char::is_control), "{line:?}"));
-    assert!(prometheus::page(&report).ends_with('\n'));
+    let report = CheckReport::full(&Assessment::new(&seen.step, &seen.alerts), seen.epochs.into());
+    let report = Report { check: &report, assets: AssetOverview::NONE };
+    nagios::render(report).lines().for_each(|line| assert!(!line.contains(char::is_control), "{line:?}"));
+    assert!(prometheus::render(report).ends_with('\n'));
     true
 }
 
@@ -188,5 +190,5 @@ fn word(_: &[u8], input: &[u8]) -> bool {
 
 fn flags(_: &[u8], input: &[u8]) -> bool {
     let text = format!("metawatch {}", String::from_utf8_lossy(input));
-    cli::parse(text.split(' ').map(Into::into)).is_ok()
+    CommandLine::read(&text.split(' ').map(Into::into).collect::<Vec<_>>()).is_ok()
 }

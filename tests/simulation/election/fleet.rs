@@ -4,12 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use metawatch::election::{Audience, Election, Notice, PeerMessage, Role, StateUpdate, WatcherIdentity};
-use metawatch::replicated_state::ReplicatedState;
-use metawatch::stamp::Stamp;
-
+use crate::base::stamp::Stamp;
+use crate::publish::replicated_state::ReplicatedState;
 use crate::simulation::digest::{Digest, payload};
 use crate::support::Random;
+use crate::watcher::election::{Audience, Election, Notice, PeerMessage, Role, StateUpdate, WatcherIdentity};
 
 const START: i64 = 1_795_380_222_000;
 pub(crate) const INTERVAL: i64 = 2_000;

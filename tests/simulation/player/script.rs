@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use metawatch::diagnosis::Question;
-use metawatch::name::{Name, PeerId};
-
+use crate::base::name::{Name, PeerId};
+use crate::decide::diagnosis::Question;
 use crate::simulation::model::{
     Group, PeerRow, ReplyMode, Server, World, healthz, raftz_with_empty_log, raftz_with_write_error, run_id,
     server,

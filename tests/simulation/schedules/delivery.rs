@@ -1,10 +1,9 @@
 //! The delivery path: a connection that drops or rejects messages, and a stream that accepts only some
 //! events.
 
-use metawatch::daemon::{AlertLink, DeliveryReport, LinkNews, Order, Published, Stored, Wake};
-use metawatch::outbox::Dispatched;
-
 use super::{FAULT_PHASE, Schedule, stamp};
+use crate::publish::outbox::Dispatched;
+use crate::watcher::daemon::{AlertLink, DeliveryReport, LinkNews, Order, Published, Stored, Wake};
 
 impl Schedule {
     pub(super) fn link(&mut self) {

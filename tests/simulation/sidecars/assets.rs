@@ -1,10 +1,10 @@
 //! The streams of the simulated servers, and the JSZ replies that list them.
 
-use metawatch::name::PeerId;
 use serde_json::{Value, json};
 
 use super::node::stamp;
 use super::story::Story;
+use crate::base::name::PeerId;
 use crate::observe::asset_snapshot::{AssetListReply, TargetServer};
 use crate::observe::inventory::InventoryRefresh;
 use crate::watcher::daemon::Input;

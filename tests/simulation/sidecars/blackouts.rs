@@ -1,14 +1,13 @@
 //! Tests of total outages (META_108), in which all servers are down at once, with or without their watchers.
 
-use metawatch::alert::State;
-use metawatch::check::Severity;
-use metawatch::daemon::Wake;
-use metawatch::event::AlertEvent;
-
 use super::node::stamp;
 use super::story::Story;
 use super::{SERVERS, promises};
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
+use crate::publish::event::AlertEvent;
 use crate::publish::history::HistoryQuery;
+use crate::watcher::daemon::Wake;
 
 const OUTAGE_DURATION: i64 = 25_000;
 

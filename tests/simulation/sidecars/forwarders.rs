@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use metawatch::event::{Heartbeat, Outgoing};
 use serde_json::Value;
 
 use super::node::stamp;
 use super::story::Story;
+use crate::publish::event::{Heartbeat, Outgoing};
 use crate::tools::forward::answer::Answer;
 use crate::tools::forward::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SavedForward};
 
@@ -120,7 +120,13 @@ impl Story {
         self.forwarders = forwarders;
     }
 
-    fn hand_over(&self, message: Message, from: usize, forward: &mut Forward, now: metawatch::stamp::Stamp) {
+    fn hand_over(
+        &self,
+        message: Message,
+        from: usize,
+        forward: &mut Forward,
+        now: crate::base::stamp::Stamp,
+    ) {
         match message {
             Message::Event(outgoing) => {
                 forward.handle_event(

@@ -1,13 +1,12 @@
 //! Tests of an active watcher that is still running but can't do its job. It must step down or be replaced,
 //! and the reason must be logged.
 
-use metawatch::alert::State;
-use metawatch::daemon::{AlertLink, DeliveryReport, LinkNews, Published, Wake};
-use metawatch::outbox::Dispatched;
-
 use super::INTERVAL;
 use super::node::stamp;
 use super::story::Story;
+use crate::decide::alert::State;
+use crate::publish::outbox::Dispatched;
+use crate::watcher::daemon::{AlertLink, DeliveryReport, LinkNews, Published, Wake};
 
 impl Story {
     /// Simulates the server denying permission to publish these events. If alerts share the polling

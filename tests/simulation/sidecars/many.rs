@@ -1,10 +1,9 @@
 //! Random simulations with 3 to 30 watchers. The active watcher and its standbys fail together, partitions
 //! form and heal, processes freeze and restart, and links are slow and lose messages.
 
-use metawatch::election::Role;
-
 use super::story::Story;
 use super::{INTERVAL, SERVERS, TICK, check_published_once, check_resolved, seeds};
+use crate::watcher::election::Role;
 
 /// The state of the links between the watchers.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,7 +83,7 @@ fn check_many(seed: u64, links: Links) {
         check_resolved(&story);
         for at in 1..SERVERS {
             let name = format!("s{at}");
-            let is_about = |outgoing: &metawatch::event::Outgoing| {
+            let is_about = |outgoing: &crate::publish::event::Outgoing| {
                 outgoing.event.peer.as_ref().is_some_and(|peer| peer.name.as_ref() == Some(&name))
             };
             let was_published = story.arrived.iter().any(|(_, _, outgoing)| is_about(outgoing));

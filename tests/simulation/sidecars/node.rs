@@ -4,24 +4,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use metawatch::alert::AlertRules;
-use metawatch::daemon::{Daemon, LinkNews, Mode, Options, Wake};
-use metawatch::election::{PeerMessage, Role};
-use metawatch::epoch::{Epoch, EpochData, EpochInput, Plan};
-use metawatch::event::{Heartbeat, Monitor, PREFIX};
-use metawatch::outbox::Dispatched;
-use metawatch::pipeline::{FollowUp, Settings};
-use metawatch::replicated_state::{ReplicatedState, StateVersion};
-use metawatch::rules::Rules;
-use metawatch::stamp::Stamp;
 use serde_json::value::RawValue;
 
 use super::START;
 use super::files::AuxStateFiles;
+use crate::base::rules::Rules;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::AlertRules;
 use crate::decide::impact::InventoryOptions;
+use crate::observe::epoch::{Epoch, EpochData, EpochInput, Plan};
 use crate::observe::inventory::InventoryRefresh;
+use crate::pipeline::{FollowUp, Settings};
+use crate::publish::event::{Heartbeat, Monitor, PREFIX};
+use crate::publish::outbox::Dispatched;
+use crate::publish::replicated_state::{ReplicatedState, StateVersion};
 use crate::simulation::model::World;
-use crate::watcher::daemon::{AuxState, Config};
+use crate::watcher::daemon::{AuxState, Config, Daemon, LinkNews, Mode, Options, Wake};
+use crate::watcher::election::{PeerMessage, Role};
 
 /// A scheduled I/O operation or input of a simulated watcher.
 pub(super) enum Pending {

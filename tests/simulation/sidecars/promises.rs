@@ -4,15 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use metawatch::alert::State;
-use metawatch::check::Severity;
-use metawatch::event::Outgoing;
-
 use super::node::stamp;
 use super::outages::{GRACE, Outage, Trial};
 use super::story::Story;
 use crate::base::stamp::parse_wall_ns;
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
 use crate::decide::impact::ImpactCounts;
+use crate::publish::event::Outgoing;
 use crate::publish::history::HistoryQuery;
 
 /// The clocks of two watchers differ by up to this much.

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use metawatch::alert::State;
-use metawatch::event::Outgoing;
-
 use super::node::Node;
 use super::story::Story;
+use crate::decide::alert::State;
+use crate::publish::event::Outgoing;
 
 impl Story {
     /// Returns who published what about an incident, for debugging.

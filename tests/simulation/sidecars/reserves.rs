@@ -1,13 +1,12 @@
 //! Tests that a reserve which takes over during a server crash detects the crash as fast as an active watcher
 //! would.
 
-use metawatch::alert::State;
-use metawatch::election::Role;
-
 use super::node::Node;
 use super::story::Story;
 use super::{INTERVAL, TICK};
+use crate::decide::alert::State;
 use crate::simulation::model::ReplyMode;
+use crate::watcher::election::Role;
 
 /// How long an already active watcher needs to report a crash as critical: two epochs plus two seconds of
 /// silence.
@@ -63,8 +62,9 @@ fn lost_with_a_server(seed: u64, watchers: usize, known_for: i64) -> (i64, usize
     loop {
         story.age("s3", crashed);
         story.tick();
-        let firing =
-            |reported: &&(i64, usize, metawatch::event::Outgoing)| reported.2.event.state == State::Firing;
+        let firing = |reported: &&(i64, usize, crate::publish::event::Outgoing)| {
+            reported.2.event.state == State::Firing
+        };
         if let Some((at, who, outgoing)) = story.arrived.iter().find(firing) {
             let peer = outgoing.event.peer.as_ref().expect("a peer");
             assert_eq!(peer.name.as_deref(), Some("s3"), "seed {seed}");

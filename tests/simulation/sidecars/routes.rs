@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use metawatch::alert::State;
-
 use super::story::Story;
 use super::{TICK, check_published_once, check_resolved, seeds};
+use crate::decide::alert::State;
 
 /// Returns a simulation with an open incident, the index of the active watcher, and the index of another
 /// watcher.

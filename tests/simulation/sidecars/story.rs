@@ -4,23 +4,23 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use metawatch::daemon::{AlertLink, DeliveryReport, Effect, EpochEnd, Mode, Order, Published, Stored, Wake};
-use metawatch::election::{Audience, PeerMessage};
-use metawatch::event::Outgoing;
-use metawatch::outbox::Dispatched;
-use metawatch::replicated_state::{ReplicatedState, StateVersion};
-use metawatch::stamp::Stamp;
-
 use super::assets::Stream;
 use super::files::AuxStateFiles;
 use super::forwarders::{Forwarder, Message, Pagers};
 use super::node::{Node, NodeOptions, Pending, stamp};
 use super::stalls::Partition;
 use super::{INTERVAL, SERVERS, TICK, promises};
+use crate::base::stamp::Stamp;
+use crate::publish::event::Outgoing;
+use crate::publish::outbox::Dispatched;
+use crate::publish::replicated_state::{ReplicatedState, StateVersion};
 use crate::simulation::digest::Digest;
 use crate::simulation::model::{Group, PeerRow, ReplyMode, World, server};
 use crate::support::Random;
-use crate::watcher::daemon::{Input, Output};
+use crate::watcher::daemon::{
+    AlertLink, DeliveryReport, Effect, EpochEnd, Input, Mode, Order, Output, Published, Stored, Wake,
+};
+use crate::watcher::election::{Audience, PeerMessage};
 
 /// A fault of a server: when it went down and when it came back.
 #[derive(Debug)]
@@ -109,7 +109,7 @@ impl Story {
             interval,
             shared,
             flap_window: Duration::ZERO,
-            remind: metawatch::alert::AlertRules::default().remind,
+            remind: crate::decide::alert::AlertRules::default().remind,
             planned_grace: None,
             has_inventory: false,
         });

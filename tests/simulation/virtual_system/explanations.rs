@@ -1,10 +1,9 @@
 //! Compares the cause and the advice of an event with what really happened.
 
-use metawatch::alert::State;
-use metawatch::check::CauseKind;
-use metawatch::event::AlertEvent;
-
 use super::system::{Ms, Process, System};
+use crate::decide::alert::State;
+use crate::decide::check::CauseKind;
+use crate::publish::event::AlertEvent;
 
 /// The last time at which a server was in each of these conditions. An alert's reported cause is checked
 /// against these times.

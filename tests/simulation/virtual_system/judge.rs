@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use metawatch::alert::{Reason, State};
-use metawatch::event::AlertEvent;
-use metawatch::pipeline::Pipeline;
-
 use super::explanations::{Past, wrong_advice};
 use super::limits::LIMITS;
 use super::raft::ELECTION_MAX;
 use super::system::{Ms, SERVERS_MAX, System, TICK};
 use super::trial::{Fault, FaultKind, Trial};
 use super::watcher::{EpochEvents, LATE_MAX};
+use crate::decide::alert::{Reason, State};
+use crate::pipeline::Pipeline;
+use crate::publish::event::AlertEvent;
 
 /// A peer must be back for this long before its absence counts as over, because the leader needs up to one
 /// Raft heartbeat to notice the return.

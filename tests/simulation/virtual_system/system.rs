@@ -5,10 +5,9 @@
 //! when it announces its stop, or by a sweep that runs every 90 s and looks for 150 s of silence
 //! (`server/events.go`).
 
-use metawatch::name::PeerId;
-
 use super::raft::Raft;
 use super::trial::{Block, Change, FaultKind, Trial};
+use crate::base::name::PeerId;
 use crate::simulation::model::announcement;
 use crate::support::Random;
 

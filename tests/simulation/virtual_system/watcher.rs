@@ -5,16 +5,15 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::time::Duration;
 
-use metawatch::diagnosis;
-use metawatch::epoch::{Epoch, EpochData, EpochInput, LastReplies};
-use metawatch::event::Outgoing;
-use metawatch::pipeline::{Pipeline, Step};
-use metawatch::stamp::Stamp;
-
 use super::replies::Replies;
 use super::scenario::{self, Writer};
 use super::system::{Announced, Ms, Process, SERVERS_MAX, System, TICK};
 use super::timeline::Timeline;
+use crate::base::stamp::Stamp;
+use crate::decide::diagnosis;
+use crate::observe::epoch::{Epoch, EpochData, EpochInput, LastReplies};
+use crate::pipeline::{Pipeline, Step};
+use crate::publish::event::Outgoing;
 use crate::simulation::digest::Digest;
 use crate::simulation::model::Group;
 use crate::simulation::player::BEGIN_NS;

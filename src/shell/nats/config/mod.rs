@@ -397,14 +397,3 @@ fn switch(written: ConfigValue<'_>) -> Result<bool, Failure> {
         _ => Err(invalid(written.name, "is neither true nor false", "set it to true or false, or unset it")),
     }
 }
-
-// Deprecated aliases, kept for compatibility with release ae79cf5.
-#[doc(hidden)]
-#[deprecated(note = "use `SecretSource`")]
-pub type Material = SecretSource;
-#[doc(hidden)]
-#[deprecated(note = "use `ConnectionRole`")]
-pub type Purpose = ConnectionRole;
-#[doc(hidden)]
-#[deprecated(note = "use `Env`")]
-pub type Surroundings = Env;

@@ -23,7 +23,7 @@ use crate::decide::stop_gate::{GateDecision, StopRequest, WatcherResponse};
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
 use crate::observe::view::Answer;
-use crate::pipeline::{EpochResult, Step};
+use crate::pipeline::Step;
 use crate::present::assessment::Assessment;
 use crate::present::report::open_alerts;
 use crate::present::report::settled::{More, Settled};
@@ -41,7 +41,7 @@ const WAITING_MAX: usize = 128;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The result of an epoch, and the alerts after it.
-type Epoch = (EpochResult, AlertTable);
+type Epoch = (Step, AlertTable);
 /// The waiting requests, grouped by identical query.
 type Batch = BTreeMap<AssetQuery, Vec<Request>>;
 
@@ -107,9 +107,9 @@ impl Rounds {
         Some(())
     }
 
-    pub(crate) fn epoch_ended(&mut self, result: &EpochResult, alerts: &AlertTable) {
+    pub(crate) fn epoch_ended(&mut self, step: &Step, alerts: &AlertTable) {
         if let Some(epoch_request) = self.epoch_request.take() {
-            epoch_request.send((result.clone(), alerts.clone())).ok();
+            epoch_request.send((step.clone(), alerts.clone())).ok();
         }
     }
 }
@@ -154,7 +154,7 @@ impl Worker {
             let (epoch_request, granted) = oneshot::channel();
             self.epoch_request.send(epoch_request).await.ok()?;
             let epoch = timeout(self.config.timeout * 3, granted).await.ok()?.ok()?;
-            let step = &epoch.0.step;
+            let step = &epoch.0;
             let (opened, closed) = (step.view.epoch.opened, step.view.epoch.closed);
             if opened.has_reached(began) {
                 epochs += 1;
@@ -171,15 +171,15 @@ impl Worker {
     /// would miss failures that happened while the streams were being listed.
     async fn own_alerts(&self) -> WatcherResponse {
         let asked = self.clock.now();
-        let Some((result, table)) = self.epoch_after(asked, false).await else {
+        let Some((step, table)) = self.epoch_after(asked, false).await else {
             return WatcherResponse::Silent;
         };
-        let alerts = open_alerts::all(&Assessment::new(&result, &table)).collect();
-        let report = WatcherReport { alerts, groups: result.known_groups(), ..WatcherReport::default() };
+        let alerts = open_alerts::all(&Assessment::new(&step, &table)).collect();
+        let report = WatcherReport { alerts, groups: step.known_groups(), ..WatcherReport::default() };
         WatcherResponse::Received { report, asked }
     }
 
-    async fn round(&mut self, batch: Batch, (result, table): Epoch) {
+    async fn round(&mut self, batch: Batch, (step, table): Epoch) {
         self.config.preferred = self.observing.address();
         let stop_of = |query: &AssetQuery| match query {
             AssetQuery::OkToStop(stop) => Some(stop.clone()),
@@ -188,7 +188,7 @@ impl Worker {
         let stops: Vec<StopRequest> = batch.keys().filter_map(stop_of).collect();
         let mut reports = AssetReports::new();
         if stops.len() < batch.len() {
-            reports = inventory::current_reports(&self.config, &self.prefix, &result.step, &table).await;
+            reports = inventory::current_reports(&self.config, &self.prefix, &step, &table).await;
         }
         let evidence = match stops[..] {
             [] => Err(String::new()),
@@ -200,7 +200,7 @@ impl Worker {
             }
         };
         let clock = self.clock;
-        let (names, view) = (self.names, result.step.view);
+        let (names, view) = (self.names, step.view);
         let response = move |query: &AssetQuery| -> Result<Bytes, ServiceError> {
             match query {
                 AssetQuery::Impact(_) if is_too_large(&view) => {

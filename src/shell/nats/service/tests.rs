@@ -92,12 +92,12 @@ fn check_endpoint_waits_for_fresh_poll() {
     let (responses, sent) = mpsc::channel(1);
     let mut late = request(EndpointKind::Check, 100_000, responses, &requests);
     late.pending.received_at = Stamp::new(1, 1);
-    assert!(requests.take(late, None, 0, &alerts));
+    assert!(requests.receive(late, None, 0, &alerts));
     let mut step = step();
-    requests.epoch_ended(&step, 1, &alerts);
+    requests.answer_waiting(&step, 1, &alerts);
     assert_eq!(sent.len(), 0);
     step.view.epoch.opened = Stamp::new(2, 2);
-    requests.epoch_ended(&step, 2, &alerts);
+    requests.answer_waiting(&step, 2, &alerts);
     assert_eq!(sent.len(), 1);
 }
 
@@ -128,7 +128,7 @@ fn request_queue_is_bounded() {
     let wanted = (0..1_000)
         .filter(|_| {
             let request = request(EndpointKind::Check, 10, responses.clone(), &requests);
-            requests.take(request, None, 0, &alerts)
+            requests.receive(request, None, 0, &alerts)
         })
         .count();
     assert_eq!((wanted, requests.waiting.len(), sent.len()), (WAITING_MAX, WAITING_MAX, 1));
@@ -141,15 +141,15 @@ fn standby_rejects_requests_with_503() {
     let alerts = AlertTable::default();
     let (responses, mut sent) = mpsc::channel(4);
     let check = || request(EndpointKind::Check, 1_000, responses.clone(), &Requests::new(Clock::new()));
-    assert!(requests.take(check(), None, 0, &alerts), "it waits for an epoch");
+    assert!(requests.receive(check(), None, 0, &alerts), "it waits for an epoch");
     requests.stand_by(true);
-    assert!(!requests.take(check(), None, 0, &alerts), "one that was on its way");
+    assert!(!requests.receive(check(), None, 0, &alerts), "one that was on its way");
     for _ in 0..2 {
         let refused = sent.try_recv().expect("an answer").1.expect_err("an error");
         assert_eq!((refused.code, refused.why.as_str()), (503, STANDS_BY));
     }
     requests.stand_by(false);
-    assert!(requests.take(check(), None, 0, &alerts));
+    assert!(requests.receive(check(), None, 0, &alerts));
 }
 
 /// Returns the result of an epoch with no responders.
@@ -172,11 +172,11 @@ fn view_and_alerts_endpoints_wait_for_first_poll() {
     let (responses, mut sent) = mpsc::channel(1);
     for kind in [EndpointKind::View, EndpointKind::Alerts] {
         let ask = || request(kind, 100_000, responses.clone(), &Requests::new(Clock::new()));
-        assert!(requests.take(ask(), None, 7, &alerts), "{kind:?} waits for an epoch");
+        assert!(requests.receive(ask(), None, 7, &alerts), "{kind:?} waits for an epoch");
         assert!(sent.try_recv().is_err());
-        requests.epoch_ended(&step, 8, &alerts);
+        requests.answer_waiting(&step, 8, &alerts);
         let waited = sent.try_recv().expect("an answer").1.expect("a document");
-        assert!(!requests.take(ask(), Some(&step), 8, &alerts), "{kind:?} is known");
+        assert!(!requests.receive(ask(), Some(&step), 8, &alerts), "{kind:?} is known");
         let at_once = sent.try_recv().expect("an answer").1.expect("a document");
         assert_eq!(waited, at_once);
     }

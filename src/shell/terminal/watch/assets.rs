@@ -12,7 +12,7 @@ use crate::decide::impact;
 use crate::decide::watcher_report::GroupNames;
 use crate::observe::inventory::Inventories;
 use crate::observe::view::GroupView;
-use crate::pipeline::{EpochResult, Step};
+use crate::pipeline::Step;
 use crate::present::assets::AssetOverview;
 use crate::present::report::selection::ChosenGroups;
 use crate::shell::clock::Clock;
@@ -77,13 +77,12 @@ impl AssetWatch {
     /// Starts listing the streams and consumers in the background, if that is due.
     pub(super) fn update(
         &mut self,
-        result: &EpochResult,
+        step: &Step,
         alerts: &AlertTable,
         chosen: &ChosenGroups,
         config: &ConnectConfig,
     ) {
         let Some(prefix) = self.prefix.clone() else { return };
-        let step = &result.step;
         let (state, now) = ((step.view.epoch.heard, step.heartbeat.incidents), step.view.epoch.closed);
         let is_outdated = self.last.is_none_or(|(last, _)| last != state);
         self.is_current = !is_outdated;
@@ -94,10 +93,9 @@ impl AssetWatch {
                 self.known.overview = AssetOverview::default();
             }
             self.last = Some((state, now));
-            let (result, alerts, config) =
-                (chosen.selected(result).into_owned(), alerts.clone(), config.clone());
+            let (step, alerts, config) = (chosen.selected(step).into_owned(), alerts.clone(), config.clone());
             let names = self.group_names.clone();
-            self.in_flight.spawn(async move { list(&config, &prefix, &names, &result, &alerts).await });
+            self.in_flight.spawn(async move { list(&config, &prefix, &names, &step, &alerts).await });
         }
     }
 
@@ -114,10 +112,10 @@ async fn list(
     config: &ConnectConfig,
     prefix: &str,
     names: &GroupNames,
-    result: &EpochResult,
+    step: &Step,
     alerts: &AlertTable,
 ) -> ListedAssets {
-    let Step { view, findings, .. } = &result.step;
+    let Step { view, findings, .. } = step;
     let mut inventories = inventory::collect(config, prefix, view, names).await.inventories;
     let mut broken: Vec<&GroupView> = view.groups.iter().collect();
     broken.retain(|group| {
@@ -126,7 +124,7 @@ async fn list(
     });
     inventory::confirm(config, &broken, &mut inventories).await;
     let reports = impact::reports(&inventories, view, findings, alerts, true);
-    let overview = AssetOverview::new(&reports, view, &result.check_results.groups_with_local_impact());
+    let overview = AssetOverview::new(&reports, view, &step.check_results.groups_with_local_impact());
     // Drop inventories that still have unconfirmed faults. Those faults weren't rechecked, because an offline
     // peer explains them, and they would raise a false alert when the peer returns.
     inventories.retain(|key, it| !it.needs_confirming() || broken.iter().any(|group| group.key == *key));

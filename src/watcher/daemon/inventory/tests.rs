@@ -24,7 +24,7 @@ use crate::decide::stop_gate::{self as gate, GateRequest, Safety, StopRequest, W
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
 use crate::observe::view::ClusterView;
-use crate::pipeline::{EpochResult, Pipeline, Settings};
+use crate::pipeline::{Pipeline, Settings, Step};
 use crate::present::assessment::Assessment;
 use crate::present::report::open_alerts;
 use crate::publish::event::Monitor;
@@ -152,9 +152,9 @@ impl Watcher {
     }
 
     /// Runs one epoch, but no refresh.
-    fn poll(&mut self) -> EpochResult {
+    fn poll(&mut self) -> Step {
         let gathered = self.cluster.epoch(|number, now, timeout| self.pipeline.plan(number, now, timeout));
-        self.pipeline.run_epoch(&gathered)
+        self.pipeline.step(&gathered)
     }
 
     /// Polls once more, and returns the verdict and the text of an `ok-to-stop` that asks this watcher.

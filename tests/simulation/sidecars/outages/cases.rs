@@ -198,7 +198,7 @@ fn watcher_stopping_with_server_reports_no_crash_loop() {
         let mut trial = Trial::new(6, 1);
         for _ in 0..3 {
             harm(&mut trial);
-            trial.story.wake(0, metawatch::daemon::Wake::Shutdown);
+            trial.story.wake(0, crate::watcher::daemon::Wake::Shutdown);
             trial.pass(1_600);
             trial.blackout(|trial| trial.outage("s1", true, 2_000));
             trial.pass(6_000);
@@ -230,7 +230,7 @@ fn failed_write_of_incident_history_is_retried() {
         trial.outage("s1", true, 4_000);
         trial.pass(8_000);
         if is_stopped {
-            trial.story.wake(0, metawatch::daemon::Wake::Shutdown);
+            trial.story.wake(0, crate::watcher::daemon::Wake::Shutdown);
         }
         trial.pass(if is_stopped { 500 } else { 6_000 });
         trial.blackout(|_| ());
@@ -314,7 +314,7 @@ fn server_crash_count_survives_restart_of_sole_watcher() {
             trial.down("s2", false);
             trial.pass(5_000);
             if is_stopped {
-                trial.story.wake(0, metawatch::daemon::Wake::Shutdown);
+                trial.story.wake(0, crate::watcher::daemon::Wake::Shutdown);
                 trial.pass(1_600);
             }
             trial.blackout(Trial::up);

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use metawatch::stamp::Stamp;
-
 use super::super::node::stamp;
 use super::faults::Fault;
 use super::network::{Connection, ConnectionChange, HostView, Message};
 use super::receivers::{Receiver, Request};
 use super::site::{Site, TICK};
+use crate::base::stamp::Stamp;
 use crate::simulation::digest::payload;
 use crate::tools::forward::answer::Answer;
 use crate::tools::forward::{ConnectionStatus, Forward, ForwardRules};

@@ -21,14 +21,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use metawatch::alert::State;
-use metawatch::check::Severity;
-use metawatch::name::PeerId;
-
 use super::network::Message;
 use super::receivers::{Page, PageChange, QUIET, Receiver, Receivers};
 use super::servers::Servers;
 use crate::base::code;
+use crate::base::name::PeerId;
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
 
 const OPENS_WITHIN: i64 = 15_000;
 pub(super) const PAGE_CLOSES_WITHIN: i64 = 60_000;

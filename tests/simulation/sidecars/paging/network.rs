@@ -4,15 +4,14 @@
 
 use std::rc::Rc;
 
-use metawatch::election::{Audience, PeerMessage};
-use metawatch::event::{AlertEvent, Heartbeat};
-
 use super::faults::Fault;
 use super::leaves::LeafServer;
 use super::servers::Servers;
 use super::site::Site;
 use crate::publish::event::heartbeat::ListDetails;
+use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::simulation::virtual_system::system::Process;
+use crate::watcher::election::{Audience, PeerMessage};
 
 /// A client disconnects from a server that hasn't responded to its pings for this long.
 const PINGS_FAIL: i64 = 5_000;

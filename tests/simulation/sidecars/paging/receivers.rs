@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use metawatch::stamp::parse_wall_ns;
 use serde_json::Value;
 
 use super::super::node::stamp;
+use crate::base::stamp::parse_wall_ns;
 use crate::tools::forward::message::Message;
 use crate::tools::forward::{Post, ReceiverAudience, ReceiverKind};
 

@@ -3,9 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use metawatch::daemon::Mode;
-use metawatch::stamp::Stamp;
-
 use super::super::node::{NodeOptions, stamp};
 use super::super::story::Story;
 use super::counts::Counts;
@@ -17,9 +14,11 @@ use super::receivers::{Page, Receiver, Receivers};
 use super::servers::Servers;
 use super::watchers::Watcher;
 use crate::base::code;
+use crate::base::stamp::Stamp;
 use crate::observe::view::LOOP_WINDOW;
 use crate::simulation::virtual_system::system;
 use crate::simulation::virtual_system::trial::{Block, Change, FaultKind};
+use crate::watcher::daemon::Mode;
 
 /// One step of the simulated time, in milliseconds.
 pub(super) const TICK: i64 = system::TICK as i64;

@@ -1,23 +1,21 @@
 //! Simulates the watchers' NATS traffic, such as polls and publishes. [`super::super::story::Story`]
 //! simulates the rest of their I/O.
 
-use metawatch::daemon::{AlertLink, DeliveryReport, EpochEnd, LinkNews, Wake};
-use metawatch::diagnosis::{self, Question};
-use metawatch::election::PeerMessage;
-use metawatch::epoch::{Ended, Epoch, EpochInput, LastReplies, Plan};
-use metawatch::event::Heartbeat;
-use metawatch::pipeline::FollowUp;
-use metawatch::stamp::Stamp;
-
 use super::super::node::Pending;
 use super::faults::Fault;
 use super::network::{Connection, ConnectionChange, HostView, Message};
 use super::site::Site;
+use crate::base::stamp::Stamp;
+use crate::decide::diagnosis::{self, Question};
 use crate::observe::asset_snapshot::AssetListReply;
+use crate::observe::epoch::{Ended, Epoch, EpochInput, LastReplies, Plan};
 use crate::observe::inventory::InventoryRefresh;
+use crate::pipeline::FollowUp;
+use crate::publish::event::Heartbeat;
 use crate::publish::event::heartbeat::ListDetails;
 use crate::simulation::virtual_system::replies::Replies;
-use crate::watcher::daemon::Input;
+use crate::watcher::daemon::{AlertLink, DeliveryReport, EpochEnd, Input, LinkNews, Wake};
+use crate::watcher::election::PeerMessage;
 
 /// The time that a watcher needs to fail over: one epoch to notice the problem, and a search for a server
 /// that reaches more peers.

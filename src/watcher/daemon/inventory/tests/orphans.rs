@@ -468,8 +468,7 @@ fn leftover_of_a_deleted_stream_is_silent() {
 fn nothing_is_ok_until_the_raft_nodes_run() {
     let mut watcher = after_restart(&[1, 2, 3]);
     let any = StopRequest { any: true, keep_messages: false, ..StopRequest::default() };
-    let warns =
-        |watcher: &mut Watcher| format!("{:?}", watcher.poll().step.view).contains("deleted as orphans");
+    let warns = |watcher: &mut Watcher| format!("{:?}", watcher.poll().view).contains("deleted as orphans");
     assert!(warns(&mut watcher));
     assert_ne!(watcher.ok_to_stop(&any).0, Safety::Safe);
     watcher.cluster.changes.clear();

@@ -9,7 +9,7 @@ use crate::decide::alert::State;
 use crate::decide::check::CHECKS;
 use crate::decide::open_alert::OpenAlert;
 use crate::observe::epoch::EpochData;
-use crate::pipeline::EpochResult;
+use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, Status};
 use crate::present::assets::AssetOverview;
 use crate::present::report::style::Style;
@@ -45,10 +45,10 @@ const SCENARIOS: [&str; 19] = [
 
 /// Asserts that every output format shows the status `wanted`. Formats that list problems must also name
 /// `checks`.
-fn assert_outputs(process: &Pipeline, result: &EpochResult, wanted: Status, checks: &BTreeSet<String>) {
+fn assert_outputs(process: &Pipeline, step: &Step, wanted: Status, checks: &BTreeSet<String>) {
     let (Settings { rules, monitor, .. }, heard) = (process.settings(), &process.watcher_alerts);
-    let (alerts, plain, since) = (process.alert_table(), Style::new(false), result.step.view.epoch.closed);
-    let assessment = Assessment::new(result, alerts);
+    let (alerts, plain, since) = (process.alert_table(), Style::new(false), step.view.epoch.closed);
+    let assessment = Assessment::new(step, alerts);
     let [brief, whole, view] =
         [CheckReport::brief(&assessment, 1), CheckReport::full(&assessment, 1), table::problems(&assessment)]
             .map(|report| report.with_alerts(heard, &assessment, rules));
@@ -92,22 +92,18 @@ fn assert_outputs(process: &Pipeline, result: &EpochResult, wanted: Status, chec
 
 /// Asserts that a watcher and a newly started CLI command with default flags report the same status. Returns
 /// the checks that are firing.
-fn compare(
-    watcher: &Pipeline,
-    result: &EpochResult,
-    poll: impl FnOnce(&Pipeline) -> EpochData,
-) -> BTreeSet<String> {
-    let assessment = Assessment::new(result, watcher.alert_table());
+fn compare(watcher: &Pipeline, step: &Step, poll: impl FnOnce(&Pipeline) -> EpochData) -> BTreeSet<String> {
+    let assessment = Assessment::new(step, watcher.alert_table());
     let alerts: Vec<OpenAlert> = open_alerts::all(&assessment).collect();
     let checks = alerts.iter().filter(|it| it.state == State::Firing).map(|it| it.check.clone()).collect();
     let wanted = if alerts.iter().any(OpenAlert::is_critical) { Status::Critical } else { Status::Warning };
     assert_eq!(Seen::of(&assessment, &LeaderChanges::default()).status, wanted, "the metrics of {checks:?}");
-    assert_outputs(watcher, result, wanted, &checks);
+    assert_outputs(watcher, step, wanted, &checks);
     let mut command = pipeline(Duration::from_secs(1));
     command.record_watcher_alerts(alerts);
     let gathered = poll(&command);
-    let result = command.run_epoch(&gathered);
-    assert_outputs(&command, &result, wanted, &checks);
+    let step = command.step(&gathered);
+    assert_outputs(&command, &step, wanted, &checks);
     checks
 }
 
@@ -132,9 +128,9 @@ fn compare_in_scenario(name: &str) -> BTreeSet<String> {
             let poll =
                 |process: &Pipeline| gather(&script, process, number, Stamp::new(0, BEGIN_NS).plus(at)).0;
             let gathered = poll(&watcher);
-            let result = watcher.run_epoch(&gathered);
-            if result.step.events.iter().any(|it| it.event.state == State::Firing) {
-                checks.extend(compare(&watcher, &result, poll));
+            let step = watcher.step(&gathered);
+            if step.events.iter().any(|it| it.event.state == State::Firing) {
+                checks.extend(compare(&watcher, &step, poll));
             }
             script.announced.clear();
         }
@@ -164,8 +160,8 @@ fn outputs_agree_for_every_check() {
             watcher.cluster.epoch(|number, now, timeout| process.plan(number, now, timeout))
         };
         let gathered = poll(&watcher.pipeline);
-        let result = watcher.pipeline.run_epoch(&gathered);
-        checks.extend(compare(&watcher.pipeline, &result, poll));
+        let step = watcher.pipeline.step(&gathered);
+        checks.extend(compare(&watcher.pipeline, &step, poll));
     }
     assert_eq!(checks, CHECKS.iter().map(|check| check.code.to_owned()).collect());
 }
@@ -179,9 +175,9 @@ fn no_output_promises_tolerance_beside_write_error() {
     let mut poll =
         |process: &Pipeline| watcher.cluster.epoch(|number, now, timeout| process.plan(number, now, timeout));
     let gathered = poll(&watcher.pipeline);
-    let result = watcher.pipeline.run_epoch(&gathered);
-    assert!(compare(&watcher.pipeline, &result, poll).contains("META_107"));
-    let heartbeat = result.step.heartbeat;
+    let step = watcher.pipeline.step(&gathered);
+    assert!(compare(&watcher.pipeline, &step, poll).contains("META_107"));
+    let heartbeat = step.heartbeat;
     assert!(heartbeat.summary.ends_with("3 of 3 peers online"), "{}", heartbeat.summary);
     assert_eq!(heartbeat.groups[0].failures_left, Some(1));
 
@@ -200,7 +196,7 @@ fn down_line_counts_the_streams_that_it_does_not_name() {
     watcher.cluster.dead.insert(3);
     watcher.run(5);
     let gathered = watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
-    let notes: Vec<String> = AssetOverview::of(&watcher.pipeline.run_epoch(&gathered)).notes(None).collect();
+    let notes: Vec<String> = AssetOverview::of(&watcher.pipeline.step(&gathered)).notes(None).collect();
     assert!(notes.iter().any(|it| it.starts_with("down: ") && it.ends_with("/E and 4 more")), "{notes:?}");
 }
 
@@ -215,8 +211,8 @@ fn partial_partition_may_be_stalled_disk() {
         script.apply(clause).unwrap();
         script.world.epoch = number;
         let now = Stamp::new(0, BEGIN_NS).plus(Duration::from_secs(number));
-        let result = watcher.run_epoch(&gather(&script, &watcher, number, now).0);
-        let assessment = Assessment::new(&result, watcher.alert_table());
+        let step = watcher.step(&gather(&script, &watcher, number, now).0);
+        let assessment = Assessment::new(&step, watcher.alert_table());
         view = table::render(&assessment, &table::problems(&assessment), Shown::All, Style::new(false), None);
     }
     assert!(view.starts_with("CRITICAL  s3 has a stalled disk or is partitioned from the leader"), "{view}");

@@ -32,7 +32,7 @@ fn account_that_loses_jetstream_pages_until_its_servers_restart() {
 fn reload_during_a_refresh_still_pages() {
     for reloaded_first in [&[][..], &[1], &[3], &[1, 2], &[1, 3]] {
         let mut watcher = watching_files("2.15.4", &STREAMS);
-        let (view, now) = (watcher.poll().step.view, watcher.cluster.now);
+        let (view, now) = (watcher.poll().view, watcher.cluster.now);
         let refresh =
             InventoryRefresh::new(&view.groups[0], watcher.pipeline.keeper().inventories().values().next());
         let [mut earlier, later] = [reloaded_first, &[1, 2, 3]].map(|servers| {
