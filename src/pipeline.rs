@@ -5,7 +5,6 @@
 //! `RAFTZ` requests that is sent between polls.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::code;
@@ -17,9 +16,7 @@ use crate::decide::alert::{
     Transition,
 };
 use crate::decide::cadence::Cadence;
-use crate::decide::check::{
-    self, CauseKind, Check, CheckResult, CheckResults, Finding, KnownAlerts, Verdict,
-};
+use crate::decide::check::{self, CauseKind, Check, Finding, KnownAlerts, Verdict};
 use crate::decide::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::decide::health_requests::HealthRequests;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
@@ -30,8 +27,9 @@ use crate::decide::watcher_report::KnownGroup;
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::LastGateReports;
 use crate::observe::inventory::{Doubt, Inventories, is_too_large};
-use crate::observe::view::{self, AlertedGroup, ClusterView, History, HistoryTimes, SavedHistory};
-use crate::observe::view::{RemarkKind, RemarkScope, Remarks};
+use crate::observe::view::{
+    self, AlertedGroup, ClusterView, History, HistoryTimes, RemarkKind, RemarkScope, Remarks, SavedHistory,
+};
 use crate::observe::wire::has_raftz;
 use crate::publish::event::{self, EventContext, Heartbeat, Monitor, Outgoing};
 use crate::publish::replicated_state::ReplicatedState;
@@ -68,8 +66,6 @@ pub struct Pipeline {
     system: KnownSystem,
     cadence: Cadence,
     keeper: InventoryKeeper,
-    /// The check results of the last epoch, for `HEALTHZ` and `RAFTZ` responses that arrive after it.
-    check_results: Arc<CheckResults>,
     /// Where the replies come from.
     pub(crate) source: check::source::Source,
     /// For how long an announced stop is only a warning.
@@ -115,20 +111,18 @@ impl Pipeline {
                 self.history.stores.add_hidden_loss(&group.key, loss.restart_ns, loss.stored, now);
             }
         }
-        let (mut findings, mut check_results) = self.judge(&view);
+        let mut findings = self.judge(&view);
         let explanations = WatcherExplanations::adopt(
             &self.watcher_alerts,
             &view,
             rules,
             self.planned_grace.is_some(),
             &mut findings,
-            &mut check_results,
         );
-        self.check_results = Arc::new(check_results);
         self.keeper.follow(&view, &findings, &self.alert_table);
         let mut transitions = self.update_alerts(&view, &findings, gathered.proves_absence());
         if let Some(grace) = self.planned_grace.filter(|_| !self.standby) {
-            transitions.extend(self.alert_table.end_grace(grace, &findings, &self.check_results, now));
+            transitions.extend(self.alert_table.end_grace(grace, &findings, now));
         }
         if !self.standby {
             self.alert_table.fold_into_lost_quorum(&findings, &mut transitions, now);
@@ -138,7 +132,6 @@ impl Pipeline {
         let Settings { rules, .. } = &self.settings;
         let next_in = self.cadence.next_in(&view, &findings, &self.alert_table, rules.interval, now);
         let checks = check::chosen(rules);
-        let (check_results, assets) = (Arc::clone(&self.check_results), self.assets().clone());
         let mut step = Step {
             view,
             findings,
@@ -146,9 +139,8 @@ impl Pipeline {
             events,
             heartbeat,
             next_in,
-            check_results,
             remarks,
-            assets,
+            assets: self.assets().clone(),
             explanations,
             system_name: self.system.name().map(str::to_owned),
             planned_grace: self.planned_grace,
@@ -161,7 +153,7 @@ impl Pipeline {
 
     /// When a leader without a quorum steps down, META_006 has no verdict until an election could have ended, so
     /// this keeps explaining its open alert. The alerts are already updated, and only reports are affected.
-    fn explain_open_quorum_alerts(&mut self, step: &mut Step) {
+    fn explain_open_quorum_alerts(&self, step: &mut Step) {
         let firing = self
             .alert_table
             .active()
@@ -170,7 +162,6 @@ impl Pipeline {
         let lost = groups.filter(|group| check::is_quorum_still_lost(group, &step.findings));
         let lost: BTreeSet<Name> = lost.map(|group| group.key.clone()).collect();
         self.conclude_if(step, Duration::ZERO, |finding| lost.contains(&finding.group));
-        self.check_results = Arc::clone(&step.check_results);
     }
 
     /// Creates a pipeline with no history and no alerts.
@@ -183,7 +174,6 @@ impl Pipeline {
             system: KnownSystem::default(),
             cadence: Cadence::default(),
             keeper: InventoryKeeper::default(),
-            check_results: Arc::default(),
             source: check::source::Source::Polls,
             planned_grace: None,
             gate_reports: LastGateReports::default(),
@@ -402,44 +392,36 @@ impl Pipeline {
     }
 
     fn conclude_if(&self, step: &mut Step, least: Duration, is_wanted: impl Fn(&Finding) -> bool) {
-        let Step { view, findings, check_results, .. } = step;
+        let Step { view, findings, .. } = step;
         self.with_context(view, |context| {
             for finding in findings.iter_mut().filter(|it| it.verdict == Verdict::Unknown && is_wanted(it)) {
                 let group = view.group(&finding.group);
                 if let Some(early) =
                     group.and_then(|group| check::conclude_early(finding, group, least, context))
                 {
-                    *finding = early.finding.clone();
-                    Arc::make_mut(check_results).insert(early);
+                    *finding = early;
                 }
             }
         });
     }
 
     /// Runs the checks on every group, and applies the grace period to planned stops.
-    fn judge(&self, view: &ClusterView) -> (Vec<Finding>, CheckResults) {
-        let (mut findings, mut check_results) = (Vec::new(), CheckResults::default());
+    fn judge(&self, view: &ClusterView) -> Vec<Finding> {
+        let mut findings = Vec::new();
         self.with_context(view, |context| {
             for group in &view.groups {
-                let mut results = context.judge(group);
+                let mut found = context.judge(group);
                 if let Some(grace) = self.planned_grace {
-                    self.alert_table.grant_grace(grace, group, &self.history, context.now, &mut results);
+                    self.alert_table.grant_grace(grace, group, &self.history, context.now, &mut found);
                 }
-                for check_result in results {
-                    if check_result.verdict.is_bad() || context.is_open(&check_result) {
-                        let is_flapping = self.alert_table.is_flapping(&check_result, group, &self.history);
-                        let lacks_quorum = group.quorum_gone();
-                        check_results.insert(CheckResult {
-                            is_flapping,
-                            lacks_quorum,
-                            ..check_result.clone()
-                        });
-                    }
-                    findings.push(check_result.finding);
+                for finding in found.iter_mut().filter(|finding| context.concerns_alert(finding)) {
+                    finding.problem.is_flapping = self.alert_table.is_flapping(finding, group, &self.history);
+                    finding.problem.lacks_quorum = group.quorum_gone();
                 }
+                findings.append(&mut found);
             }
         });
-        (findings, check_results)
+        findings
     }
 
     /// Calls `work` with the context for the checks, which includes the open alerts and their published
@@ -480,7 +462,7 @@ impl Pipeline {
         let caught_up = self.alert_table.caught_up(view, findings, replicas);
         let mut transitions = self.alert_table.resolve_replaced(now);
         let about = |identity: &Identity| about(view, identity);
-        transitions.extend(self.alert_table.apply(findings, &self.check_results, now, life, shown, about));
+        transitions.extend(self.alert_table.apply(findings, now, life, shown, about));
         self.alert_table.await_replicas(&transitions, replicas);
         transitions.extend(caught_up);
         for alert in self.alert_table.active().filter(|alert| alert.identity.check == code::META_108) {
@@ -513,11 +495,10 @@ impl Pipeline {
         let context =
             EventContext { history: &self.history, view, findings, impacts, system, monitor, prefix, now };
         let event = |transition: &Transition| {
-            let check_result =
-                transition.finding.and_then(|at| Some(self.check_results.of(findings.get(at)?)));
+            let finding = transition.finding.and_then(|at| findings.get(at));
             let (name, is_retired) =
                 (self.system.name(), self.history.is_retired(&transition.alert.identity.group));
-            event::build(transition, check_result.as_deref(), self.assets(), name, is_retired, &context)
+            event::build(transition, finding, self.assets(), name, is_retired, &context)
         };
         transitions.iter().filter_map(event).collect()
     }
@@ -676,8 +657,6 @@ pub struct Step {
     pub heartbeat: Heartbeat,
     /// When the next epoch should open, counted from the opening of this one.
     pub next_in: Duration,
-    /// The check results behind the findings in `step`.
-    pub(crate) check_results: Arc<CheckResults>,
     /// The poll's warnings and notes, each with the part of the system that it concerns.
     pub(crate) remarks: Remarks,
     /// The impact on streams and consumers.
@@ -722,14 +701,8 @@ impl Step {
     /// Replaces the causes in this poll's findings with those of a running watcher's matching alerts.
     pub(crate) fn adopt_causes(&mut self, alerts: &[OpenAlert], rules: &Rules) {
         let Self { view, findings, .. } = self;
-        self.explanations = WatcherExplanations::adopt(
-            alerts,
-            view,
-            rules,
-            self.planned_grace.is_some(),
-            findings,
-            Arc::make_mut(&mut self.check_results),
-        );
+        self.explanations =
+            WatcherExplanations::adopt(alerts, view, rules, self.planned_grace.is_some(), findings);
     }
 }
 

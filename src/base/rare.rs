@@ -2,7 +2,7 @@
 //! empty while it is healthy.
 
 use std::fmt;
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
 
 /// A type whose default value exists once for the whole program.
 pub trait StaticDefault: Default + PartialEq + 'static {
@@ -10,19 +10,17 @@ pub trait StaticDefault: Default + PartialEq + 'static {
     fn static_default() -> &'static Self;
 }
 
-/// A value that is nearly always the default, and is allocated only while it differs from the default.
-///
-/// To modify the value, take it out with [`Self::take`] and put it back with `into`. That frees the
-/// allocation if the value has become the default again.
-#[derive(Clone, Default, PartialEq, Eq)]
+/// A value that is nearly always the default, and is allocated only once it is modified.
+#[derive(Clone, Default)]
 pub struct Rare<T>(Option<Box<T>>);
 
 impl<T: StaticDefault> Rare<T> {
     /// Whether it is the default value.
     pub fn is_default(&self) -> bool {
-        self.0.is_none()
+        self.0.as_deref().is_none_or(|value| value == T::static_default())
     }
 
+    /// Modifies the value, and frees its allocation if it has become the default.
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut T)) {
         let mut value = self.take();
         change(&mut value);
@@ -52,6 +50,20 @@ impl<T: StaticDefault> Deref for Rare<T> {
         }
     }
 }
+
+impl<T: StaticDefault> DerefMut for Rare<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        self.0.get_or_insert_default()
+    }
+}
+
+impl<T: StaticDefault> PartialEq for Rare<T> {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
+impl<T: StaticDefault + Eq> Eq for Rare<T> {}
 
 /// Printed like the value itself.
 impl<T: StaticDefault + fmt::Debug> fmt::Debug for Rare<T> {
@@ -83,7 +95,7 @@ mod tests {
         let mut rare = Rare::from(Seen { times: 2 });
         assert_eq!((rare.times, rare.is_default()), (2, false));
         rare = Seen { times: rare.take().times - 2 }.into();
-        assert_eq!((rare.times, rare.is_default()), (0, true));
+        assert_eq!((rare.times, rare.0.is_none()), (0, true));
         assert_eq!(format!("{rare:?}"), "Seen { times: 0 }");
     }
 }

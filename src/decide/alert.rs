@@ -1,7 +1,7 @@
 //! The alert lifecycle: suspected, firing, resolved.
 //!
 //! The [`AlertTable`] tracks every alert from its first suspicion to its resolution. It turns the findings
-//! (check results) of each epoch (poll) into *transitions*: changes of an alert, each of which
+//! of each epoch (poll) into *transitions*: changes of an alert, each of which
 //! [`crate::event`] turns into an event. A *follow-up request* is a `HEALTHZ` or `RAFTZ` request that looks
 //! for the cause of an open alert.
 //!
@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
-use crate::decide::check::{self, CauseKind, CheckResults, Finding, Grounds, Impact, Severity, Verdict};
+use crate::decide::check::{self, CauseKind, Finding, Grounds, Impact, Severity, Verdict};
 use crate::decide::diagnosis::Diagnosis;
 use crate::observe::view::GroupView;
 
@@ -176,14 +176,14 @@ pub struct Alert {
     /// Whether another watcher has already published this alert's resolution, although the alert is still
     /// open here. It is set when the states of two watchers are merged.
     resolution_published: bool,
-    /// When a poll last produced a check result for this alert. The alert expires if that is too long ago.
+    /// When a poll last produced a finding for this alert. The alert expires if that is too long ago.
     shown: Stamp,
     last_event_at: Stamp,
     announced_causes: Vec<(Option<Grounds>, Option<CauseKind>)>,
-    /// Identifies the last restart, removal or similar change ([`check::CheckResult::occurrence`]). A
+    /// Identifies the last restart, removal or similar change ([`check::Problem::occurrence`]). A
     /// different value triggers an `updated` event.
     last_change: Option<u64>,
-    /// The largest [`check::CheckResult::outage`] that has paged since the alert was opened or reopened.
+    /// The largest [`check::Problem::outage`] that has paged since the alert was opened or reopened.
     paged_outage: Option<u64>,
     /// The latest outage, and since when it has had that size.
     last_outage: Option<(u64, Stamp)>,
@@ -321,7 +321,6 @@ impl AlertTable {
     pub(crate) fn apply(
         &mut self,
         findings: &[Finding],
-        check_results: &CheckResults,
         now: Stamp,
         rules: &AlertRules,
         shown: EpochCoverage<'_>,
@@ -347,8 +346,7 @@ impl AlertTable {
             alert.shown = now;
             alert.size = about(&identity).size.or(alert.size);
             let before = (!has_room).then(|| alert.clone());
-            let check_result = check_results.of(finding);
-            let reason = alert.apply_result(&check_result, now, rules).or_else(|| alert.remind(now, rules));
+            let reason = alert.apply_result(finding, now, rules).or_else(|| alert.remind(now, rules));
             let Some(reason) = reason else { continue };
             if let Some(before) = before {
                 // This poll has produced the maximum number of events, so undo the alert's change and let the
@@ -360,7 +358,7 @@ impl AlertTable {
             if bad && !alert.is_open() {
                 // The critical alert has resolved, but a warning remains. Reopen the alert at once, so that
                 // no heartbeat omits the warning.
-                let reason = alert.apply_result(&check_result, now, rules);
+                let reason = alert.apply_result(finding, now, rules);
                 transitions.extend(reason.map(|reason| alert.transition(reason, Some(index), now)));
             }
             self.groups.served(&identity.group, now);

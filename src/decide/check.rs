@@ -7,7 +7,6 @@
 mod announced;
 pub(crate) mod attribution;
 pub mod cause;
-mod check_result;
 pub(crate) mod clusters;
 mod finding;
 mod headline;
@@ -60,7 +59,7 @@ use crate::observe::view::{Answer, ClusterView, GroupView, History, PeerView};
 pub use announced::Announced;
 use announced::keep_announced;
 pub use cause::{Cause, CauseKind};
-pub(crate) use check_result::{CheckResult, CheckResults, PlannedStop};
+pub(crate) use finding::PlannedStop;
 pub use finding::{Finding, Measure, Problem, Unit};
 pub(crate) use headline::offline;
 pub(crate) use meta_006::{conclude_early, is_quorum_still_lost};
@@ -91,7 +90,7 @@ pub struct Check {
     pub about: Subject,
     /// The text to show for a healthy result; `{}` stands for the peer or the group.
     pub well: &'static str,
-    /// The function that evaluates one group and adds its findings.
+    /// Evaluates one group, and appends to the findings of the checks that ran before.
     pub run: fn(&Self, &GroupView, &Context<'_>, &mut Vec<Finding>),
 }
 
@@ -105,34 +104,32 @@ pub enum Subject {
     Condition,
 }
 
-/// Evaluates one group, and appends to the results of the checks that ran before.
-type CheckFn = fn(&Check, &GroupView, &Context<'_>, &mut Vec<CheckResult>);
-
-/// Builds [`CHECKS`] and the parallel `CHECK_FNS` from the check modules. There are two tables because adding
-/// a [`CheckFn`] field to the public [`Check`] would break the API.
-macro_rules! checks {
-    ($($module:ident),* $(,)?) => {
-        /// All checks, in the order in which they run: those of [`Subject::Membership`] come first.
-        pub const CHECKS: &[Check] = &[$($module::CHECK),*];
-        const CHECK_FNS: &[CheckFn] = &[$($module::run),*];
-    };
-}
-
-checks! {
-    meta_001, meta_002, meta_006, meta_101,
-    meta_003, meta_004, meta_005, meta_007, meta_008, meta_102, meta_103, meta_104, meta_105, meta_106,
-    meta_107, meta_108, meta_109, meta_110, meta_111, server_002, server_008, server_017, server_019,
-}
-
-/// Implements the public [`Check::run`] for every check, by running its [`CheckFn`] and keeping only the
-/// findings.
-fn findings_only(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
-    let mut results = findings.drain(..).map(CheckResult::from).collect();
-    for (_, judge) in CHECKS.iter().zip(CHECK_FNS).filter(|(known, _)| known.code == check.code) {
-        judge(check, group, context, &mut results);
-    }
-    findings.extend(results.into_iter().map(|result| result.finding));
-}
+/// All checks, in the order in which they run: those of [`Subject::Membership`] come first.
+pub const CHECKS: &[Check] = &[
+    meta_001::CHECK,
+    meta_002::CHECK,
+    meta_006::CHECK,
+    meta_101::CHECK,
+    meta_003::CHECK,
+    meta_004::CHECK,
+    meta_005::CHECK,
+    meta_007::CHECK,
+    meta_008::CHECK,
+    meta_102::CHECK,
+    meta_103::CHECK,
+    meta_104::CHECK,
+    meta_105::CHECK,
+    meta_106::CHECK,
+    meta_107::CHECK,
+    meta_108::CHECK,
+    meta_109::CHECK,
+    meta_110::CHECK,
+    meta_111::CHECK,
+    server_002::CHECK,
+    server_008::CHECK,
+    server_017::CHECK,
+    server_019::CHECK,
+];
 
 /// Returns the checks that run under these rules.
 pub fn chosen(rules: &Rules) -> Vec<&'static Check> {
@@ -295,7 +292,7 @@ pub struct Context<'a> {
     pub(crate) gate_reports: Option<&'a LastGateReports>,
     /// The outcomes of the watcher's recent attempts to connect and to refresh its inventory of streams.
     pub(crate) task_health: Option<&'a TaskHealth>,
-    chosen: Vec<(&'static Check, CheckFn)>,
+    chosen: Vec<&'static Check>,
 }
 
 impl<'a> Context<'a> {
@@ -307,8 +304,6 @@ impl<'a> Context<'a> {
         inventories: &'a Inventories,
     ) -> Self {
         let (opened, now) = (view.epoch.opened, view.epoch.closed);
-        let all = CHECKS.iter().zip(CHECK_FNS.iter().copied());
-        let chosen = all.filter(|(check, _)| check.is_chosen(rules)).collect();
         Self {
             rules,
             opened,
@@ -321,16 +316,16 @@ impl<'a> Context<'a> {
             names_assets: false,
             gate_reports: None,
             task_health: None,
-            chosen,
+            chosen: chosen(rules),
         }
     }
 
     /// Runs the enabled checks on a group. An open alert keeps its published cause if the current evidence
     /// allows only a vaguer guess.
-    pub(crate) fn judge(&self, group: &GroupView) -> Vec<CheckResult> {
+    pub(crate) fn judge(&self, group: &GroupView) -> Vec<Finding> {
         let mut found = Vec::with_capacity(group.peers.len() * 4 + self.chosen.len());
-        for (check, judge) in &self.chosen {
-            judge(check, group, self, &mut found);
+        for check in &self.chosen {
+            (check.run)(check, group, self, &mut found);
         }
         keep_announced(&mut found, group, self);
         // If the followers were not queried, their silence doesn't suggest a partition.
@@ -346,6 +341,11 @@ impl<'a> Context<'a> {
     pub(crate) fn is_open(&self, finding: &Finding) -> bool {
         (self.known.open)(finding)
     }
+
+    /// Whether a finding can open, change or resolve an alert. Only such a finding needs its details.
+    pub(crate) fn concerns_alert(&self, finding: &Finding) -> bool {
+        finding.verdict.is_bad() || self.is_open(finding)
+    }
 }
 
 /// Lets checks look up the alerts that earlier polls opened.
@@ -357,8 +357,7 @@ pub struct KnownAlerts<'a> {
     pub open: &'a dyn Fn(&Finding) -> bool,
 }
 
-/// Returns the findings about one group. `findings` must be ordered by group key, as [`evaluate`] returns
-/// them.
+/// Returns the findings about one group. `findings` must be ordered by group key.
 pub fn of_group<'a>(findings: &'a [Finding], group: &Name) -> &'a [Finding] {
     let start = findings.partition_point(|finding| finding.group < *group);
     let count = findings[start..].partition_point(|finding| finding.group == *group);
@@ -395,6 +394,11 @@ pub(crate) fn find<'a>(found: &'a [Finding], check: &str, peer: Option<PeerId>) 
 /// Returns the findings that show whether a peer is offline, one per peer.
 pub fn peers_of(findings: &[Finding]) -> impl Iterator<Item = &Finding> {
     findings.iter().filter(|finding| finding.check == meta_001::CHECK.code && finding.peer.is_some())
+}
+
+/// Returns the groups whose offline peers may only be cut off, and still serve clients in their own cluster.
+pub(crate) fn groups_with_local_impact(findings: &[Finding]) -> BTreeSet<Name> {
+    findings.iter().filter(|it| it.problem.is_impact_local).map(|it| it.group.clone()).collect()
 }
 
 /// Returns each group with its findings. Both are in the same order, so one pass is enough.

@@ -6,10 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::alert::Identity;
-use super::check::{
-    self, CauseKind, CheckResult, CheckResults, Finding, Grounds, ProbableCause, Severity, Subject, Verdict,
-    offline,
-};
+use super::check::{self, CauseKind, Finding, Grounds, ProbableCause, Severity, Subject, Verdict, offline};
 use super::open_alert::{AlertExplanation, OpenAlert, has_lost_quorum};
 use crate::base::code;
 use crate::base::name::PeerId;
@@ -30,7 +27,6 @@ impl WatcherExplanations {
         rules: &Rules,
         gives_grace: bool,
         findings: &mut [Finding],
-        check_results: &mut CheckResults,
     ) -> Self {
         let mut explanations = Self::default();
         for alert in alerts.iter().filter(|alert| alert.is_critical() || alert.is_planned_stop()) {
@@ -38,12 +34,11 @@ impl WatcherExplanations {
             let Some(index) = check::position(findings, &group.key, |it| alert.is_about(it)) else {
                 continue;
             };
-            let own = check_results.of(&findings[index]).into_owned();
+            let own = findings[index].clone();
             if let Some(mut adopted) = explained_by(alert, own, group, rules, view.epoch.closed) {
-                adopted.finding.severity = if gives_grace { alert.severity } else { Severity::Critical };
+                adopted.severity = if gives_grace { alert.severity } else { Severity::Critical };
                 explanations.0.insert(Identity::of(&adopted), alert.explanation.clone());
-                findings[index] = adopted.finding.clone();
-                check_results.insert(adopted);
+                findings[index] = adopted;
             }
         }
         explanations
@@ -66,15 +61,15 @@ pub(crate) fn add_missing_peers(alerts: &[OpenAlert], history: &mut History) {
     }
 }
 
-/// Returns the command's `own` check result with the cause from the watcher's alert; `None` if the command
+/// Returns the command's `own` finding with the cause from the watcher's alert; `None` if the command
 /// has better evidence, or the watcher gave no cause.
 fn explained_by(
     alert: &OpenAlert,
-    mut own: CheckResult,
+    mut own: Finding,
     group: &GroupView,
     rules: &Rules,
     now: Stamp,
-) -> Option<CheckResult> {
+) -> Option<Finding> {
     let cause = alert.explanation.cause.clone()?;
     let peer = own.peer.and_then(|id| group.peer(id));
     let is_still_so = match own.verdict {
@@ -92,7 +87,7 @@ fn explained_by(
     // Prefer what a server reported to this command, because the watcher may not have the permission or the
     // address to query it.
     let is_self_reported = matches!(
-        own.probable_cause,
+        own.problem.probable_cause,
         Some(
             ProbableCause::CannotWrite
                 | ProbableCause::WithoutRoutes
@@ -106,11 +101,11 @@ fn explained_by(
         return None;
     }
     let probable_cause =
-        own.probable_cause.filter(|_| is_same_kind).unwrap_or(ProbableCause::Plain(cause.kind));
+        own.problem.probable_cause.filter(|_| is_same_kind).unwrap_or(ProbableCause::Plain(cause.kind));
     let since = parse_wall_ns(&alert.since).map(|wall_ns| Stamp::at_wall(wall_ns.min(now.wall_ns()), now));
     own.explain(probable_cause, cause.because);
-    (own.finding.verdict, own.occurrence) = (Verdict::Fault, None);
-    own.is_impact_local |= alert.explanation.is_impact_local;
+    (own.verdict, own.problem.occurrence) = (Verdict::Fault, None);
+    own.problem.is_impact_local |= alert.explanation.is_impact_local;
     own.problem.change(|problem| {
         problem.grounds = problem.grounds.or(Some(Grounds::Observed));
         problem.since = since.or(problem.since);

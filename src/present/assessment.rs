@@ -21,7 +21,7 @@ use super::assets::AssetOverview;
 use crate::base::name::Name;
 use crate::decide::advice::{AdviceContext, Caution, Responders};
 use crate::decide::alert::{Alert, AlertTable, Identity, State};
-use crate::decide::check::{self, CheckResults, Finding, Impact, Severity, Subject, Verdict};
+use crate::decide::check::{self, Finding, Impact, Severity, Subject, Verdict};
 use crate::decide::watcher_explanations::WatcherExplanations;
 use crate::observe::view::{EpochFacts, GroupView, Part, PeerView};
 use crate::pipeline::Step;
@@ -32,7 +32,6 @@ pub use status::Status;
 #[derive(Clone)]
 pub(crate) struct Assessment<'a> {
     pub(super) step: &'a Step,
-    pub(super) check_results: &'a CheckResults,
     pub(super) alerts: &'a AlertTable,
     /// The state of the streams and consumers. It is only displayed, and affects no verdict.
     pub(super) assets: &'a AssetOverview,
@@ -145,7 +144,6 @@ impl<'a> Assessment<'a> {
         let unknown = if status == Status::Ok { Vec::new() } else { reasons::reasons(view, findings) };
         Self {
             step,
-            check_results: &step.check_results,
             alerts,
             assets: AssetOverview::NONE,
             explanations: &step.explanations,
@@ -186,12 +184,12 @@ impl<'a> Assessment<'a> {
             return None;
         }
         let assets = self.assets.of_group(group.view.key.as_str());
-        let (check_result, now) = (self.check_results.of(finding), self.step.view.epoch.closed);
+        let now = self.step.view.epoch.closed;
         let explanations = self.explanations.of(finding).and_then(|explanations| explanations.page.clone());
         explanations.or_else(|| {
             event::page_summary(
                 alert,
-                &check_result,
+                finding,
                 self.advice_context(group, assessed),
                 group.peer_counts(),
                 assets,
@@ -208,7 +206,7 @@ impl<'a> Assessment<'a> {
         assessed: AssessedFinding<'a>,
     ) -> Option<Caution> {
         let finding = Some(assessed.finding).filter(|finding| finding.verdict.is_bad())?;
-        let own = Caution::of(&self.check_results.of(finding), self.advice_context(group, assessed));
+        let own = Caution::of(finding, self.advice_context(group, assessed));
         own.max(self.explanations.of(finding).and_then(|explanation| explanation.caution))
     }
 
@@ -245,9 +243,8 @@ impl<'a> Assessment<'a> {
         let diagnosis = alert.map_or(&[][..], |alert| &alert.diagnosis);
         let explanations =
             self.explanations.of(finding).and_then(|explanations| explanations.headline.clone());
-        explanations.unwrap_or_else(|| {
-            event::group_headline(finding.check, group.view, Some(&self.check_results.of(finding)), diagnosis)
-        })
+        explanations
+            .unwrap_or_else(|| event::group_headline(finding.check, group.view, Some(finding), diagnosis))
     }
 
     /// Returns the groups, worst status first. Within a status, groups with a group-wide fault come first,

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use crate::base::name::{Name, thousands};
+use crate::decide::check::groups_with_local_impact;
 use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, Availability, CatchUp};
 use crate::observe::view::ClusterView;
 use crate::pipeline::Step;
@@ -52,7 +53,7 @@ impl AssetOverview {
 
     /// Builds the overview from the result of a watcher's epoch.
     pub(crate) fn of(step: &Step) -> Self {
-        Self::new(&step.assets, &step.view, &step.check_results.groups_with_local_impact())
+        Self::new(&step.assets, &step.view, &groups_with_local_impact(&step.findings))
     }
 
     /// Builds the overview for the groups in `view`. `local` lists the groups whose unavailable assets may

@@ -31,7 +31,7 @@ pub use build::{EventContext, event_group};
 pub(crate) use build::{event_epoch, evidence, opinion, page_summary};
 pub(crate) use details::{Details, Extended};
 pub use explain::Explained;
-pub(crate) use explain::explain_check_result;
+pub(crate) use explain::explain_finding;
 pub use heartbeat::Heartbeat;
 pub use heartbeat::fit::fit_heartbeat;
 pub use snapshot::Snapshot;

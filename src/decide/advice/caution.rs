@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::unsafe_version::upgrade_first;
-use super::{Advice, AdviceContext, for_check_result};
-use crate::decide::check::{CauseKind, CheckResult, ProbableCause};
+use super::{Advice, AdviceContext, for_finding};
+use crate::decide::check::{CauseKind, Finding, ProbableCause};
 
 /// What not to do yet, because it can destroy data. A later variant includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -20,15 +20,15 @@ pub(crate) enum Caution {
 
 impl Caution {
     /// Returns the caution for a fault to which the obvious response can destroy data.
-    pub(crate) fn of(check_result: &CheckResult, context: AdviceContext<'_>) -> Option<Self> {
+    pub(crate) fn of(finding: &Finding, context: AdviceContext<'_>) -> Option<Self> {
         // A server that was removed gets other advice, but would delete its streams too.
-        let may_lack_meta_log = check_result.cause() == Some(CauseKind::JetstreamDisabled)
-            || for_check_result(check_result, context).iter().any(Advice::is_restart_warning);
+        let may_lack_meta_log = finding.cause() == Some(CauseKind::JetstreamDisabled)
+            || for_finding(finding, context).iter().any(Advice::is_restart_warning);
         let causes =
             [ProbableCause::CannotWrite, ProbableCause::ReplicasCannotWrite, ProbableCause::Standalone];
-        let loses_messages = check_result.has_write_errors
-            || check_result.probable_cause.is_some_and(|cause| causes.contains(&cause))
-            || upgrade_first(check_result, context.group, context.responders, context.assets).is_some();
+        let loses_messages = finding.problem.has_write_errors
+            || finding.problem.probable_cause.is_some_and(|cause| causes.contains(&cause))
+            || upgrade_first(finding, context.group, context.responders, context.assets).is_some();
         may_lack_meta_log.then_some(Self::RestartOrReload).or(loses_messages.then_some(Self::Restart))
     }
 

@@ -1,4 +1,4 @@
-//! Chooses the advice for a check result from its probable cause and the responses to follow-up requests.
+//! Chooses the advice for a finding from its probable cause and the responses to follow-up requests.
 
 use std::collections::BTreeSet;
 
@@ -18,12 +18,12 @@ use crate::base::code;
 use crate::base::name::{Name, join_some};
 use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::may_work_elsewhere;
-use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, ProbableCause, Subject, Verdict};
+use crate::decide::check::{self, CauseKind, Finding, Impact, ProbableCause, Subject, Verdict};
 use crate::decide::diagnosis::Diagnosis;
 use crate::decide::impact::AssetReport;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
 
-/// The inputs for choosing advice, besides the check result.
+/// The inputs for choosing advice, besides the finding.
 #[derive(Clone, Copy)]
 pub(crate) struct AdviceContext<'a> {
     pub(crate) view: &'a ClusterView,
@@ -38,26 +38,26 @@ pub(crate) struct AdviceContext<'a> {
 }
 
 /// Returns what to do about a confirmed or suspected fault.
-pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec<Advice> {
+pub(crate) fn for_finding(finding: &Finding, context: AdviceContext<'_>) -> Vec<Advice> {
     // Any of the usual steps can let these servers elect a leader, which then deletes every stream.
-    if check_result.has_empty_meta_logs {
+    if finding.problem.has_empty_meta_logs {
         return vec![for_empty_meta_logs()];
     }
-    if let Some(steps) = removal::for_removed_peer(check_result, context.group) {
+    if let Some(steps) = removal::for_removed_peer(finding, context.group) {
         return steps;
     }
     // META_007 can report a removal without a majority before the quorum counts as lost.
-    let can_rescue = check_result.check != code::META_007 && context.responders.can_rescue;
-    let mut steps = on_any_version(check_result, context);
+    let can_rescue = finding.check != code::META_007 && context.responders.can_rescue;
+    let mut steps = on_any_version(finding, context);
     steps.retain(|step| can_rescue || !step.is_rescue());
-    if check_result.has_write_errors {
+    if finding.problem.has_write_errors {
         steps = with_copy_step(context.group, steps);
     }
-    steps.splice(..0, upgrade_first(check_result, context.group, context.responders, context.assets));
-    let is_group_down = check_result.peer.is_none() && check_result.about() == Subject::Membership;
-    if let Some(warning) = removal::warning_for(check_result, context.group) {
+    steps.splice(..0, upgrade_first(finding, context.group, context.responders, context.assets));
+    let is_group_down = finding.peer.is_none() && finding.about() == Subject::Membership;
+    if let Some(warning) = removal::warning_for(finding, context.group) {
         steps.insert(0, warning);
-    } else if check_result.check == code::META_006 && check_result.cause() != Some(CauseKind::LeaderAlone) {
+    } else if finding.check == code::META_006 && finding.cause() != Some(CauseKind::LeaderAlone) {
         // Starting a removed server can look like the quickest way back to a quorum.
         let place = steps.len().min(1);
         steps.splice(place..place, keep_away(&RemovedNames::not_replaced(context.group)));
@@ -66,13 +66,13 @@ pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContex
     let needs_warning = steps.iter().any(Advice::is_restart_warning)
         || (is_group_down && may_have_disabled_peers(context.view, context.group));
     // The advice for deleted orphans has its own warning.
-    let is_too_late = check_result.probable_cause == Some(ProbableCause::OrphansDeleted);
+    let is_too_late = finding.problem.probable_cause == Some(ProbableCause::OrphansDeleted);
     if needs_warning && !is_too_late { warn_first(steps) } else { steps }
 }
 
-fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec<Advice> {
-    let probable_cause = check_result.probable_cause.unwrap_or(ProbableCause::Plain(CauseKind::Unknown));
-    let peer = check_result.peer.and_then(|id| context.group.peer(id));
+fn on_any_version(finding: &Finding, context: AdviceContext<'_>) -> Vec<Advice> {
+    let probable_cause = finding.problem.probable_cause.unwrap_or(ProbableCause::Plain(CauseKind::Unknown));
+    let peer = finding.peer.and_then(|id| context.group.peer(id));
     let name = peer.map(PeerView::label).unwrap_or_default();
     // A peer's own `HEALTHZ` diagnosis takes precedence over most inferred causes.
     let is_diagnosed =
@@ -81,7 +81,7 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         Some(peer) => of_peer(probable_cause.kind(), peer, context),
         None => of_group(probable_cause.kind(), context),
     };
-    match (&check_result.attribution, peer) {
+    match (&finding.problem.attribution, peer) {
         (Some(attribution), Some(_)) => return supercluster::for_peer(attribution, &name),
         // Start with the advice about the unreachable clusters, unless their peers may have a quorum. In that
         // case, the watcher's own side is more likely to be the one that is cut off.
@@ -110,14 +110,14 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::Standalone => for_standalone(&name),
         // The peer's own "not current" diagnosis would advise waiting, which is wrong once the fault is
         // confirmed.
-        ProbableCause::CutOffFromLeader if check_result.verdict == Verdict::Fault || !is_diagnosed => {
+        ProbableCause::CutOffFromLeader if finding.verdict == Verdict::Fault || !is_diagnosed => {
             for_lost_contact(&name)
         }
         _ if is_diagnosed => by_cause(),
         ProbableCause::CrashLoop => for_crash_loop(),
         ProbableCause::LameDuck => for_lame_duck(&name),
         ProbableCause::RouteMissing => for_missing_route(),
-        ProbableCause::GatewayMissing => for_missing_gateway(&check_result.missing_gateways),
+        ProbableCause::GatewayMissing => for_missing_gateway(&finding.problem.missing_gateways),
         ProbableCause::WatcherIsolated | ProbableCause::Plain(CauseKind::HiddenFromUs)
             if peer.is_some() && context.group.authority.is_none() =>
         {
@@ -129,7 +129,7 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::Plain(CauseKind::GroupUnheard) => {
             [by_cause(), vec![retire(&context.group.key)]].concat()
         }
-        ProbableCause::Plain(CauseKind::Behind) if check_result.check == code::META_106 => {
+        ProbableCause::Plain(CauseKind::Behind) if finding.check == code::META_106 => {
             [vec![keep_the_leader(&name)], by_cause()].concat()
         }
         ProbableCause::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),

@@ -3,7 +3,7 @@
 use super::{Advice, instruct};
 use crate::decide::check::removal::{RemovedNames, may_have_missed_removal};
 use crate::decide::check::unreachable::{names, our_side};
-use crate::decide::check::{CauseKind, CheckResult, ProbableCause};
+use crate::decide::check::{CauseKind, Finding, ProbableCause};
 use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
 
 const COMMAND: &str = "metawatch explain rejoin";
@@ -28,7 +28,7 @@ pub(crate) fn keep_away(removed: &RemovedNames) -> Option<Advice> {
 }
 
 /// Returns the advice for a fault of a server that is known to be removed. The usual repair would bring it back.
-pub(super) fn for_removed_peer(result: &CheckResult, group: &GroupView) -> Option<Vec<Advice>> {
+pub(super) fn for_removed_peer(result: &Finding, group: &GroupView) -> Option<Vec<Advice>> {
     let removed = group.removal_of(group.peer(result.peer?).filter(|peer| !peer.member)?.id)?;
     let wait = (result.cause() == Some(CauseKind::Unlisted)).then(|| {
         instruct(format!(
@@ -41,9 +41,9 @@ pub(super) fn for_removed_peer(result: &CheckResult, group: &GroupView) -> Optio
 }
 
 /// Returns the warning with which the advice for a fault begins, if a removal is or may be its reason.
-pub(super) fn warning_for(result: &CheckResult, group: &GroupView) -> Option<Advice> {
+pub(super) fn warning_for(result: &Finding, group: &GroupView) -> Option<Advice> {
     let follows_removals = matches!(
-        result.probable_cause,
+        result.problem.probable_cause,
         Some(ProbableCause::ReplicasUnassigned | ProbableCause::MessagesLost)
     );
     keep_away(&RemovedNames::behind(result, group)).or_else(|| {

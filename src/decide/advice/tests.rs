@@ -3,7 +3,7 @@ use std::time::Duration;
 use super::*;
 use crate::base::name::PeerId;
 use crate::base::rules::Rules;
-use crate::decide::check::{self, ASSETS_BROKEN, CauseKind, CheckResult, Finding, ProbableCause, Verdict};
+use crate::decide::check::{self, ASSETS_BROKEN, CauseKind, Finding, ProbableCause, Verdict};
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::view::{self, GroupView, History, Removed, RemovedPeer};
@@ -243,11 +243,11 @@ fn after_removal(cause: ProbableCause, minutes: Option<u64>, is_watched: bool) -
         state: Removed::Down,
     });
     let group = &GroupView { removed: Vec::from_iter(removed), ..view.groups[0].clone() };
-    let mut result = CheckResult::from(Finding::new(ASSETS_BROKEN, group, None, Verdict::Fault));
+    let mut result = Finding::new(ASSETS_BROKEN, group, None, Verdict::Fault);
     result.explain(cause, Vec::new());
     result.problem.change(|problem| problem.since = Some(after(if is_watched { 60 } else { 0 })));
     let impact = check::impact(group, &[]);
-    for_check_result(
+    for_finding(
         &result,
         AdviceContext {
             view: &view,

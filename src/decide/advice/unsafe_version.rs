@@ -2,14 +2,14 @@
 
 use super::{Advice, Responders, instruct};
 use crate::base::name::{Name, join_some, printable};
-use crate::decide::check::{CheckResult, ProbableCause, Subject};
+use crate::decide::check::{Finding, ProbableCause, Subject};
 use crate::decide::impact::AssetReport;
 use crate::observe::view::{Answer, GroupView, PeerView};
 use crate::observe::wire::version::REDECLARED_FIX;
 
 /// Returns the step to take before the servers in this fault start again, if their version needs one.
 pub(super) fn upgrade_first(
-    result: &CheckResult,
+    result: &Finding,
     group: &GroupView,
     responders: Responders,
     assets: Option<&AssetReport>,
@@ -18,7 +18,7 @@ pub(super) fn upgrade_first(
         return None;
     }
     let will_restart =
-        matches!(result.probable_cause, Some(ProbableCause::LameDuck | ProbableCause::CannotWrite));
+        matches!(result.problem.probable_cause, Some(ProbableCause::LameDuck | ProbableCause::CannotWrite));
     let is_affected = |peer: &&PeerView| peer.member && (will_restart || peer.answer != Answer::Member);
     let of_others =
         responders.with_unsafe_version.and_then(|id| Some(&group.peer(id)?.load.as_ref()?.version));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Alert;
 use crate::base::stamp::Stamp;
-use crate::decide::check::CheckResult;
+use crate::decide::check::Finding;
 use crate::decide::check::attribution::Attribution;
 use crate::observe::view::History;
 
@@ -29,14 +29,14 @@ impl AnnouncedAttribution {
         Self { announced, outdated_since: None }
     }
 
-    pub(super) fn of(result: &CheckResult) -> Self {
-        Self::new(result.attribution.clone().filter(|_| result.peer.is_some()))
+    pub(super) fn of(result: &Finding) -> Self {
+        Self::new(result.problem.attribution.clone().filter(|_| result.peer.is_some()))
     }
 
-    /// Records the alert's latest check result. Returns whether its root cause has differed from the
+    /// Records the alert's latest finding. Returns whether its root cause has differed from the
     /// published one for [`SETTLED_MIN`], so that an update is due.
-    pub(super) fn is_outdated_by(&mut self, result: &CheckResult, now: Stamp) -> bool {
-        let differs = result.peer.is_some() && result.attribution != self.announced;
+    pub(super) fn is_outdated_by(&mut self, result: &Finding, now: Stamp) -> bool {
+        let differs = result.peer.is_some() && result.problem.attribution != self.announced;
         self.outdated_since = differs.then(|| self.outdated_since.unwrap_or(now));
         self.outdated_since.is_some_and(|since| now.since(since) >= SETTLED_MIN)
     }

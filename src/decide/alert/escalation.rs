@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Alert;
 use super::life::incident_id;
 use crate::base::stamp::Stamp;
-use crate::decide::check::{CheckResult, Severity};
+use crate::decide::check::{Finding, Severity};
 
 /// Once an outage has paged, a larger one pages only if the outage hadn't changed for this long. A full disk stops
 /// its streams one by one, as each is written to.
@@ -21,8 +21,8 @@ const PEAK_FORGOTTEN_AFTER: Duration = Duration::from_secs(5 * 60);
 impl Alert {
     /// Starts a new incident if the outage is larger than any that has paged, so that a flapping stream pages once.
     /// Returns whether it did.
-    pub(super) fn escalate(&mut self, result: &CheckResult, now: Stamp) -> bool {
-        let Some(outage) = result.outage else { return false };
+    pub(super) fn escalate(&mut self, result: &Finding, now: Stamp) -> bool {
+        let Some(outage) = result.problem.outage else { return false };
         let (before, since) = self.last_outage.unwrap_or((outage, self.last_event_at));
         self.last_outage = Some((outage, if outage == before { since } else { now }));
         let has_paged = self.is_open() && self.severity() == Severity::Critical;

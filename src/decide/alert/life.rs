@@ -9,9 +9,7 @@ use super::quorum::QuorumRelation;
 use super::{Alert, AlertRules, Identity, Reason, State, SubjectInfo, Transition, UPDATES_MAX};
 use crate::base::name::{PeerId, base62};
 use crate::base::stamp::Stamp;
-use crate::decide::check::{
-    CauseKind, CheckResult, Finding, Grounds, ProbableCause, Severity, Verdict, Witness,
-};
+use crate::decide::check::{CauseKind, Finding, Grounds, ProbableCause, Severity, Verdict, Witness};
 
 /// Why a confirmed fault needs a new event.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -88,11 +86,11 @@ impl Alert {
         Transition { alert: self.clone(), reason, finding }
     }
 
-    /// Updates the alert from its latest check result. Returns the reason for an event, if one must be
+    /// Updates the alert from its latest finding. Returns the reason for an event, if one must be
     /// published.
     pub(super) fn apply_result(
         &mut self,
-        result: &CheckResult,
+        result: &Finding,
         now: Stamp,
         rules: &AlertRules,
     ) -> Option<Reason> {
@@ -105,7 +103,7 @@ impl Alert {
         // Subscribers close a page only on a `resolved` event, so a critical alert is never downgraded in
         // place. It resolves, and the remaining fault reopens it as a warning.
         let is_no_longer_critical =
-            result.rules_out_critical && self.is_open() && self.severity() == Severity::Critical;
+            result.problem.rules_out_critical && self.is_open() && self.severity() == Severity::Critical;
         let verdict = if is_no_longer_critical { Verdict::Clear } else { result.verdict };
         self.clear_epochs = if verdict == Verdict::Clear { self.clear_epochs.saturating_add(1) } else { 0 };
         // An `Unknown` verdict doesn't restart the `healthy_since` timer, or lost replies could keep the
@@ -117,12 +115,14 @@ impl Alert {
             Verdict::Clear if self.clear_epochs < rules.resolve_after => None,
             // Don't resolve a peer's page while the watcher can reach no quorum. A partitioned leader looks
             // healthy from its own side, although it is offline for the majority.
-            Verdict::Clear if result.lacks_quorum && result.peer.is_some() && self.has_own_page() => None,
-            Verdict::Clear if result.is_flapping && !self.has_settled(now) => None,
+            Verdict::Clear if result.problem.lacks_quorum && result.peer.is_some() && self.has_own_page() => {
+                None
+            }
+            Verdict::Clear if result.problem.is_flapping && !self.has_settled(now) => None,
             Verdict::Clear | Verdict::Gone => {
                 // For a flapping alert, the outage ended at `healthy_since`. Any other alert stayed open
                 // because evidence was missing, so its outage counts until now.
-                self.healthy_since.take_if(|_| !result.is_flapping);
+                self.healthy_since.take_if(|_| !result.problem.is_flapping);
                 self.resolve(verdict)
             }
             Verdict::Suspect => self.suspect(result, now),
@@ -173,11 +173,12 @@ impl Alert {
         self.followed_up.clear();
     }
 
-    fn suspect(&mut self, result: &CheckResult, now: Stamp) -> Option<Reason> {
+    fn suspect(&mut self, result: &Finding, now: Stamp) -> Option<Reason> {
         if self.is_open() {
             // During a crash loop, the alert stays open while the server is up. Publish one update, so that
             // the latest event no longer says that the server is offline.
-            let needs_update = result.probable_cause == Some(ProbableCause::CrashLoop) && !self.runs_again();
+            let needs_update =
+                result.problem.probable_cause == Some(ProbableCause::CrashLoop) && !self.runs_again();
             return needs_update.then(|| {
                 self.announced_causes = vec![RUNS_AGAIN];
                 Reason::Updated
@@ -193,7 +194,7 @@ impl Alert {
         self.announced_causes.last() == Some(&RUNS_AGAIN)
     }
 
-    fn fire(&mut self, result: &CheckResult, now: Stamp) -> Option<Reason> {
+    fn fire(&mut self, result: &Finding, now: Stamp) -> Option<Reason> {
         let again = self.has_happened_again(result);
         let is_outdated = self.attribution.is_outdated_by(result, now);
         let escalated = self.escalate(result, now).then_some(EventTrigger::Confirmed);
@@ -241,11 +242,11 @@ impl Alert {
         }
     }
 
-    /// Whether there has been another restart, removal or similar change since the last check result. A
+    /// Whether there has been another restart, removal or similar change since the last finding. A
     /// watcher that has just taken over has no earlier value to compare with, so its first call returns
     /// false.
-    fn has_happened_again(&mut self, result: &CheckResult) -> bool {
-        let Some(occurrence) = result.occurrence else { return false };
+    fn has_happened_again(&mut self, result: &Finding) -> bool {
+        let Some(occurrence) = result.problem.occurrence else { return false };
         self.last_change.replace(occurrence).is_some_and(|before| before != occurrence)
     }
 

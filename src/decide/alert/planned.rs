@@ -12,8 +12,7 @@ use crate::base::code;
 use crate::base::rules::SILENCE_MIN;
 use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::check::{
-    self, CauseKind, CheckResult, CheckResults, Finding, Grounds, PlannedStop, ProbableCause, Severity,
-    Verdict, Witness,
+    self, CauseKind, Finding, Grounds, PlannedStop, ProbableCause, Severity, Verdict, Witness,
 };
 use crate::observe::view::{Answer, GroupView, History, PeerView, Route};
 
@@ -29,7 +28,7 @@ impl Alert {
 }
 
 impl AlertTable {
-    /// Finds the planned stops among a group's check results, and lowers them to warnings during their grace
+    /// Finds the planned stops among a group's findings, and lowers them to warnings during their grace
     /// period.
     pub(crate) fn grant_grace(
         &self,
@@ -37,36 +36,30 @@ impl AlertTable {
         group: &GroupView,
         history: &History,
         now: Stamp,
-        results: &mut [CheckResult],
+        results: &mut [Finding],
     ) {
         for index in 0..results.len() {
             let Some(stop) = self.stop(&results[index], group, history) else { continue };
             let state = self.state_of(&stop, grace, now, results);
-            let check_result = &mut results[index];
-            let words = headline(state, &stop, check_result);
-            check_result.stop = Some(state);
-            check_result.severity =
+            let finding = &mut results[index];
+            let words = headline(state, &stop, finding);
+            finding.problem.stop = Some(state);
+            finding.severity =
                 if matches!(state, PlannedStop::InGrace(_)) { Severity::Warning } else { Severity::Critical };
-            check_result.problem.change(|problem| problem.words = Some(words));
+            finding.problem.words = Some(words);
         }
     }
 
     /// Escalates planned stops whose grace period is over, even if this epoch could not confirm the fault,
     /// for example because there is no leader or no connection.
-    pub(crate) fn end_grace(
-        &mut self,
-        grace: Duration,
-        findings: &[Finding],
-        check_results: &CheckResults,
-        now: Stamp,
-    ) -> Vec<Transition> {
+    pub(crate) fn end_grace(&mut self, grace: Duration, findings: &[Finding], now: Stamp) -> Vec<Transition> {
         let planned = self.alerts.values_mut().filter(|alert| alert.is_planned_stop());
         let escalate = |alert: &mut Alert| {
             let is_own = |finding: &Finding| Identity::of(finding) == alert.identity;
             let index = check::position(findings, &alert.identity.group, is_own);
-            let has_ended = match index.map(|index| check_results.of(&findings[index])) {
+            let has_ended = match index.map(|index| &findings[index]) {
                 Some(found) if found.verdict.is_well() => false,
-                Some(found) if found.stop.is_some() => found.severity == Severity::Critical,
+                Some(found) if found.problem.stop.is_some() => found.severity == Severity::Critical,
                 Some(_) | None => now.since(alert.since) >= grace,
             };
             has_ended.then(|| {
@@ -80,7 +73,7 @@ impl AlertTable {
     /// Returns the announced stop that a META_001 result is about, unless its alert is critical already.
     fn stop<'a>(
         &'a self,
-        result: &CheckResult,
+        result: &Finding,
         group: &'a GroupView,
         history: &'a History,
     ) -> Option<AnnouncedStop<'a>> {
@@ -91,8 +84,10 @@ impl AlertTable {
         let open = self.get(&Identity::of(result)).filter(|alert| alert.is_open());
         let since = open.map(|alert| alert.since).or(result.problem.since)?;
         let planned = open.filter(|alert| alert.is_planned_stop());
-        let (is_fault, is_lame_duck) =
-            (result.verdict == Verdict::Fault, result.probable_cause == Some(ProbableCause::LameDuck));
+        let (is_fault, is_lame_duck) = (
+            result.verdict == Verdict::Fault,
+            result.problem.probable_cause == Some(ProbableCause::LameDuck),
+        );
         let stop = AnnouncedStop { group, history, peer, since, planned, is_fault, is_lame_duck };
         let begins = stop.is_fault
             && open.is_none_or(|alert| alert.severity() == Severity::Warning)
@@ -107,12 +102,12 @@ impl AlertTable {
         stop: &AnnouncedStop<'_>,
         grace: Duration,
         now: Stamp,
-        results: &[CheckResult],
+        results: &[Finding],
     ) -> PlannedStop {
         let mut faults = results.iter().filter(|result| result.verdict == Verdict::Fault);
         // In a rolling restart, the previous server may respond again before the leader lists it as online.
         // It doesn't count as a second offline peer.
-        let is_second = |other: &&CheckResult| {
+        let is_second = |other: &&Finding| {
             other.check == code::META_001
                 && other.peer != Some(stop.peer.id)
                 && !self.stop(other, stop.group, stop.history).is_some_and(|other| other.is_back())
@@ -133,10 +128,10 @@ impl AlertTable {
     }
 }
 
-fn headline(state: PlannedStop, stop: &AnnouncedStop<'_>, check_result: &CheckResult) -> String {
+fn headline(state: PlannedStop, stop: &AnnouncedStop<'_>, finding: &Finding) -> String {
     // If the server responds again or its grace period has expired, the announced stop may no longer be the
     // reason why it is offline.
-    let has_other_cause = check_result.cause().is_some_and(|cause| match state {
+    let has_other_cause = finding.cause().is_some_and(|cause| match state {
         _ if cause == CauseKind::Stopping => false,
         PlannedStop::Overdue(_) => true,
         PlannedStop::InGrace(_)
@@ -158,7 +153,7 @@ fn headline(state: PlannedStop, stop: &AnnouncedStop<'_>, check_result: &CheckRe
     };
     let name = stop.peer.label();
     if has_other_cause || stop.is_lame_duck {
-        format!("{}{rest}", check::offline(&name, Some(check_result)))
+        format!("{}{rest}", check::offline(&name, Some(finding)))
     } else {
         format!("{name} is offline (stopped){rest}")
     }

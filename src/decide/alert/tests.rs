@@ -112,7 +112,7 @@ fn step(
 ) -> Vec<Transition> {
     let shown = EpochCoverage { whole: true, superseded };
     let about = |_: &Identity| SubjectInfo { name: Name::new("s"), domain: Name::default(), size: None };
-    table.apply(findings, &Default::default(), now, &AlertRules::default(), shown, about)
+    table.apply(findings, now, &AlertRules::default(), shown, about)
 }
 
 #[test]

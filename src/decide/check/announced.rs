@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::returning::has_returned;
-use super::{CauseKind, CheckResult, Context, Finding, ProbableCause};
+use super::{CauseKind, Context, Finding, ProbableCause};
 use crate::base::stamp::Stamp;
 use crate::observe::view::{GroupView, PeerView};
 
@@ -20,10 +20,10 @@ pub type Announced<'a> = &'a dyn Fn(&Finding) -> Option<CauseKind>;
 /// Keeps the published cause if this watcher has less evidence: the peer has never responded to it,
 /// monitoring was interrupted since the peer's last response, or the peer is recovering and no longer shows
 /// the original symptoms.
-pub(super) fn keep_announced(results: &mut [CheckResult], group: &GroupView, context: &Context<'_>) {
+pub(super) fn keep_announced(results: &mut [Finding], group: &GroupView, context: &Context<'_>) {
     for result in results {
         // A write error that the server reports itself is certain, so it replaces any earlier cause.
-        let is_certain = result.probable_cause == Some(ProbableCause::CannotWrite);
+        let is_certain = result.problem.probable_cause == Some(ProbableCause::CannotWrite);
         let Some(kind) = result.cause().filter(|_| !is_certain) else { continue };
         let known = (context.known.announced)(result).filter(|known| *known != kind);
         let peer = result.peer.and_then(|id| group.peer(id)).filter(|peer| {
@@ -35,7 +35,7 @@ pub(super) fn keep_announced(results: &mut [CheckResult], group: &GroupView, con
             problem.words = None;
             because.extend(problem.cause.take().into_iter().flat_map(|cause| cause.because));
         });
-        result.occurrence = None;
+        result.problem.occurrence = None;
         result.explain(ProbableCause::of_reported(known, peer), because);
     }
 }

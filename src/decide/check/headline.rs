@@ -1,9 +1,9 @@
 //! The headline about an offline peer.
 
-use super::{Cause, CauseKind, CheckResult};
+use super::{Cause, CauseKind, Finding};
 
 /// Returns a headline such as `s3 is offline (stopped)`.
-pub(crate) fn offline(name: &str, result: Option<&CheckResult>) -> String {
+pub(crate) fn offline(name: &str, result: Option<&Finding>) -> String {
     if let Some(words) = result.and_then(|result| result.problem.words.clone()) {
         return words;
     }

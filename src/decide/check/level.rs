@@ -1,22 +1,20 @@
 //! Shared code of the checks, mainly for those that compare a number with a limit.
 
-use super::{
-    CauseKind, Check, CheckResult, Context, Grounds, Measure, ProbableCause, Problem, Severity, Verdict,
-};
+use super::{CauseKind, Check, Context, Finding, Grounds, Measure, ProbableCause, Severity, Verdict};
 use crate::base::name::PeerId;
 use crate::base::rules::{RELEASE_PERCENT, STANDING_EPOCHS_MIN};
 use crate::observe::view::{GroupView, PeerView};
 
-/// Turns a check result into a fault that the servers themselves reported. `words` is the headline, and
+/// Turns a finding into a fault that the servers themselves reported. `words` is the headline, and
 /// `because` lists the reasons.
 pub(super) fn fault(
-    mut result: CheckResult,
+    mut result: Finding,
     probable_cause: impl Into<ProbableCause>,
     words: String,
     because: Vec<String>,
-) -> CheckResult {
-    result.problem =
-        Problem { grounds: Some(Grounds::Reported), words: Some(words), ..Problem::default() }.into();
+) -> Finding {
+    result.problem.grounds = Some(Grounds::Reported);
+    result.problem.words = Some(words);
     result.explain(probable_cause.into(), because);
     result.with(Verdict::Fault)
 }
@@ -25,19 +23,19 @@ pub(super) fn fault(
 /// limit, and the same hysteresis applies to the critical limit. `explain` returns a fault's text and
 /// reasons.
 pub(super) fn compare(
-    mut result: CheckResult,
+    mut result: Finding,
     measure: Measure,
     context: &Context<'_>,
     kind: CauseKind,
     explain: impl FnOnce() -> (String, Vec<String>),
-) -> CheckResult {
+) -> Finding {
     let Measure { value, limit, critical, .. } = measure;
     result.measure = Some(measure);
     let is_well_below = |limit: u64| value.saturating_mul(100) < limit.saturating_mul(RELEASE_PERCENT);
     if value < limit && (is_well_below(limit) || !context.is_open(&result)) {
         return result.with(Verdict::Clear);
     }
-    result.rules_out_critical = critical.is_some_and(is_well_below);
+    result.problem.rules_out_critical = critical.is_some_and(is_well_below);
     result.severity = match critical {
         Some(critical) if value >= critical => Severity::Critical,
         Some(_) => Severity::Warning,
@@ -54,11 +52,11 @@ pub(super) fn without_data(
     group: &GroupView,
     peer: Option<PeerId>,
     context: &Context<'_>,
-) -> Option<CheckResult> {
+) -> Option<Finding> {
     let gone = |peer: &PeerView| peer.symptoms.absent_epochs >= STANDING_EPOCHS_MIN;
     let verdict =
         if peer.and_then(|id| group.peer(id)).is_some_and(gone) { Verdict::Gone } else { Verdict::Unknown };
-    let result = CheckResult::new(check, group, peer, verdict);
+    let result = Finding::new(check, group, peer, verdict);
     context.is_open(&result).then_some(result)
 }
 
@@ -67,11 +65,11 @@ pub(super) fn each_peer(
     check: &Check,
     group: &GroupView,
     context: &Context<'_>,
-    results: &mut Vec<CheckResult>,
-    judge: impl Fn(CheckResult, &PeerView) -> Option<CheckResult>,
+    results: &mut Vec<Finding>,
+    judge: impl Fn(Finding, &PeerView) -> Option<Finding>,
 ) {
     for peer in group.peers.iter().filter(|peer| !peer.outsider) {
-        let found = judge(CheckResult::new(check, group, Some(peer.id), Verdict::Unknown), peer);
+        let found = judge(Finding::new(check, group, Some(peer.id), Verdict::Unknown), peer);
         results.extend(found.or_else(|| without_data(check, group, Some(peer.id), context)));
     }
 }

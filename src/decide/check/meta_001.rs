@@ -19,7 +19,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use super::{CauseKind, Check, CheckResult, Context, ProbableCause, Problem, Severity, Subject};
+use super::{CauseKind, Check, Context, Finding, ProbableCause, Problem, Severity, Subject};
 use crate::base::code;
 use crate::observe::view::GroupView;
 use examine::ExaminedPeer;
@@ -35,18 +35,17 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Membership,
     well: "{} is healthy",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let has_majority = group.has_majority();
     // A server that is in no peer list is not a peer, even if it responds like one.
     for peer in group.peers.iter().filter(|peer| !peer.outsider) {
         let examined = ExaminedPeer::new(group, peer, has_majority, context);
         let rule = table::first_match(examined.facts);
         let (verdict, grounds) = rule.verdict(context.rules.basis);
-        let mut result = CheckResult::new(check, group, Some(peer.id), verdict);
-        result.rule = Some(rule.name);
+        let mut result = Finding::new(check, group, Some(peer.id), verdict);
         if verdict.is_bad() {
             let witnesses = examined.facts.witnesses(rule.needs);
             let (probable_cause, because, words) = causes::most_likely(&examined);
@@ -54,9 +53,12 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
             let unlisted = peer.symptoms.unlisted.map(|streak| streak.since);
             let since = [peer.symptoms.down_since, announced, unlisted].into_iter().flatten().min();
             let since = Some(since.unwrap_or(context.opened));
-            result.problem = Problem { grounds, witnesses, cause: None, since, words }.into();
+            result.problem = Problem { grounds, witnesses, since, words, ..Problem::default() }.into();
             result.explain(probable_cause, because);
-            result.occurrence = phase(probable_cause);
+            result.problem.occurrence = phase(probable_cause);
+        }
+        if context.concerns_alert(&result) {
+            result.problem.rule = Some(rule.name);
         }
         results.push(result);
     }

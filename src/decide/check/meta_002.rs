@@ -5,9 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{
-    Check, CheckResult, Context, Grounds, ProbableCause, Problem, Severity, Subject, Verdict, Witness,
-};
+use super::{Check, Context, Finding, Grounds, ProbableCause, Problem, Severity, Subject, Verdict, Witness};
 use crate::base::code;
 use crate::base::name::Name;
 use crate::base::rules::{DISAGREEMENT_MIN, STANDING_EPOCHS_MIN};
@@ -22,15 +20,15 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Membership,
     well: "the peers of {} agree on the leader",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let disagreement = group.disagreement.filter(|_| !is_only_of_offline_peers(group, results));
     let lasting = disagreement.filter(|streak| {
         group.heard && streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() > DISAGREEMENT_MIN
     });
-    let mut result = CheckResult::new(check, group, None, Verdict::Unknown);
+    let mut result = Finding::new(check, group, None, Verdict::Unknown);
     // Agreement among a minority of the peers doesn't resolve an open alert, because the silent peers may
     // still follow another leader.
     let is_one_side = group.quorum_gone() && context.is_open(&result);
@@ -60,7 +58,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
 /// Whether the disagreement comes only from offline peers, none of which follows a competing leader. A server
 /// whose Raft node has stopped reports its last leader forever, even if that was itself, and META_001 already
 /// covers that server.
-fn is_only_of_offline_peers(group: &GroupView, results: &[CheckResult]) -> bool {
+fn is_only_of_offline_peers(group: &GroupView, results: &[Finding]) -> bool {
     let Some(leader) = group.authority.as_ref().map(|leader| &leader.name) else { return false };
     let faults =
         results.iter().filter(|found| found.check == code::META_001 && found.verdict == Verdict::Fault);

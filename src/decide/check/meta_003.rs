@@ -6,7 +6,7 @@
 //! flapping.
 
 use super::level::{compare, without_data};
-use super::{CauseKind, Check, CheckResult, Context, Measure, Severity, Subject, Unit, Verdict};
+use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
 use crate::base::name::join_some;
 use crate::base::rules::LEADER_CHANGE_SETTLES;
 use crate::base::stamp::human_duration;
@@ -21,11 +21,11 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} has a stable leader",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
-    let result = CheckResult::new(check, group, None, Verdict::Unknown);
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
+    let result = Finding::new(check, group, None, Verdict::Unknown);
     let counts =
         |change: &&LeaderChange| !change.announced && context.now.since(change.at) >= LEADER_CHANGE_SETTLES;
     let changes: Vec<&LeaderChange> = group.leader_changes.iter().filter(counts).collect();

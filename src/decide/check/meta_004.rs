@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use super::level::{compare, each_peer};
-use super::{CauseKind, Check, CheckResult, Context, Measure, Problem, Severity, Subject, Unit, Verdict};
+use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
 use crate::base::rules::CHANGE_SHOWN;
 use crate::base::stamp::{Stamp, human_duration, millis};
 use crate::observe::view::{GroupView, PeerView};
@@ -25,10 +25,10 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "{} is writing meta snapshots at normal speed",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let limits = &context.rules.limits;
     each_peer(check, group, context, results, |result, peer: &PeerView| {
         let usage = peer.load.as_ref()?.usage;
@@ -66,7 +66,7 @@ fn is_old(usage: &Usage, took: Duration, now: Stamp) -> bool {
 
 /// Returns a result that resolves the alert although no faster snapshot was written. `words` gives the
 /// reason.
-fn cleared(mut result: CheckResult, words: String) -> CheckResult {
-    result.problem = Problem { words: Some(words), ..Problem::default() }.into();
+fn cleared(mut result: Finding, words: String) -> Finding {
+    result.problem.words = Some(words);
     result.with(Verdict::Clear)
 }

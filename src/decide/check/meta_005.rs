@@ -6,7 +6,7 @@
 //! the result is unknown.
 
 use super::level::{compare, without_data};
-use super::{CauseKind, Check, CheckResult, Context, Measure, Severity, Subject, Unit, Verdict};
+use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
 use crate::base::name::thousands;
 use crate::observe::view::{GroupView, PeerView};
 
@@ -19,10 +19,10 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} is within its limit of streams and consumers",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let assets = |peer: &PeerView| {
         let usage = peer.load.as_ref()?.usage;
         Some((usage.streams.get()?, usage.consumers.get()?))
@@ -37,7 +37,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         results.extend(without_data(check, group, None, context));
         return;
     }
-    let result = CheckResult::new(check, group, None, Verdict::Unknown);
+    let result = Finding::new(check, group, None, Verdict::Unknown);
     let measure = Measure { value, limit, critical: None, unit: Unit::Assets };
     results.push(compare(result, measure, context, CauseKind::StateGrowth, || {
         let words = format!(

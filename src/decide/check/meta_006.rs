@@ -12,8 +12,7 @@ use super::meta_001::write_error;
 use super::returning::is_behind_a_catch_up;
 use super::unreachable::may_work_elsewhere;
 use super::{
-    CauseKind, Check, CheckResult, Context, Finding, Grounds, ProbableCause, Problem, Severity, Subject,
-    Verdict, Witness,
+    CauseKind, Check, Context, Finding, Grounds, ProbableCause, Problem, Severity, Subject, Verdict, Witness,
 };
 use crate::base::code;
 use crate::base::name::{Name, join_some};
@@ -33,13 +32,13 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Membership,
     well: "{} has its quorum",
-    run: super::findings_only,
+    run,
 };
 
 /// A probable cause with its reasons.
 type ExplainedCause = (ProbableCause, Vec<String>);
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     // The group is not leaderless just because we cannot reach its leader or read its reply. Also give a
     // newly elected leader time to report its peer list.
     let settles_within = if group.claim_followed { WITHOUT_LIST_LEADS_MAX } else { CLAIM_SETTLES_MAX };
@@ -63,12 +62,12 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     // show a lost quorum, as long as a quorum of peers reports following that leader.
     let short = short.filter(|_| !(group.led && context.history.has_conflicting_leader_replies(group)));
     // Use the same count of online peers that alerts show, which includes the findings of META_001.
-    let online = super::impact_of(group, results.iter().map(|it| &it.finding)).online;
+    let online = super::impact_of(group, results.iter()).online;
     let enough = online.zip(group.quorum).is_some_and(|(online, quorum)| online >= quorum);
     // If the number of online peers is unknown, the group counts as working as long as a quorum follows the
     // leader.
     let can_work = group.led && (enough || group.online.is_none());
-    let mut result = CheckResult::new(check, group, None, Verdict::Unknown);
+    let mut result = Finding::new(check, group, None, Verdict::Unknown);
     let can_work = can_work && !(needs_old_contacts(group) && context.is_open(&result));
     let disconnected = disconnected_since(group, context);
     let since =
@@ -111,10 +110,10 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     if verdict == Verdict::Fault {
         problem.grounds = Some(if short.is_some() { Grounds::Reported } else { Grounds::Observed });
         problem.since = since;
-        result.has_write_errors = !unable_to_write(group, context).is_empty();
-        result.has_empty_meta_logs = has_empty_meta_logs(group, context);
+        problem.has_write_errors = !unable_to_write(group, context).is_empty();
+        problem.has_empty_meta_logs = has_empty_meta_logs(group, context);
         // The evidence can arrive after the page, whose advice then has to change.
-        result.occurrence = Some(result.has_empty_meta_logs.into());
+        problem.occurrence = Some(problem.has_empty_meta_logs.into());
     }
     result.problem = problem.into();
     if let Some((probable_cause, because)) = cause {
@@ -149,7 +148,7 @@ fn answering(group: &GroupView) -> String {
 
 /// Returns the time at which the quorum was lost, if META_001 reports so many peers offline that no majority
 /// is left. META_006 must not fire later than their alerts, or each of them would page separately.
-fn outnumbered_since(group: &GroupView, results: &[CheckResult], context: &Context<'_>) -> Option<Stamp> {
+fn outnumbered_since(group: &GroupView, results: &[Finding], context: &Context<'_>) -> Option<Stamp> {
     let broken = unable_to_write(group, context);
     let is_short = |quorum: u64| group.quorum_gone() || group.answering < quorum + broken.len() as u64;
     let (size, quorum) =
@@ -230,22 +229,22 @@ pub(crate) fn conclude_early(
     group: &GroupView,
     least: Duration,
     context: &Context<'_>,
-) -> Option<CheckResult> {
+) -> Option<Finding> {
     let is_open = finding.check == CHECK.code && finding.verdict == Verdict::Unknown;
     let streak = group.leaderless.filter(|streak| streak.duration() >= least && is_open)?;
     if !group.quorum_gone() || group.followed {
         return None;
     }
-    let mut check_result = CheckResult::new(&CHECK, group, None, Verdict::Fault);
+    let mut finding = Finding::new(&CHECK, group, None, Verdict::Fault);
     let (grounds, witnesses) = (Some(Grounds::Observed), vec![Witness::Leaderless]);
-    check_result.problem = Problem { grounds, witnesses, ..Problem::default() }.into();
+    finding.problem = Problem { grounds, witnesses, ..Problem::default() }.into();
     let (probable_cause, because) = as_seen_from_our_server(without_a_leader(group, streak), group, context);
-    check_result.explain(probable_cause, because);
-    super::supercluster::attribute_lost_quorum(&mut check_result, group, context);
-    check_result.has_write_errors = !unable_to_write(group, context).is_empty();
-    check_result.has_empty_meta_logs = has_empty_meta_logs(group, context);
-    check_result.is_impact_local = check_result.attribution.is_some();
-    Some(check_result.since(Some(streak.since)))
+    finding.explain(probable_cause, because);
+    super::supercluster::attribute_lost_quorum(&mut finding, group, context);
+    finding.problem.has_write_errors = !unable_to_write(group, context).is_empty();
+    finding.problem.has_empty_meta_logs = has_empty_meta_logs(group, context);
+    finding.problem.is_impact_local = finding.problem.attribution.is_some();
+    Some(finding.since(Some(streak.since)))
 }
 
 /// Whether a group with an open META_006 alert has not been seen to recover. A flapping alert stays open after a

@@ -6,7 +6,7 @@
 
 use super::level::{fault, without_data};
 use super::removal::RemovedNames;
-use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
+use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
 use crate::base::code;
 use crate::base::name::join_some;
 use crate::base::rules::CHANGE_SHOWN;
@@ -21,11 +21,11 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "{} has a stable size",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
-    let result = CheckResult::new(check, group, None, Verdict::Clear);
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
+    let result = Finding::new(check, group, None, Verdict::Clear);
     if let Some(held) = &group.unagreed_removal {
         let lacks = join_some(held.lacks.iter().map(|id| group.label_of(*id)));
         let words = format!("the leader of meta group {} no longer lists {lacks}", group.key);
@@ -51,6 +51,6 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let words = format!("{} from the meta group", RemovedNames::of(recent.iter().copied()).were_removed());
     let mut result = fault(result, CauseKind::SizeDecreased, words, removed.collect());
     // Only another removal needs an event, not the expiry of an earlier one.
-    result.occurrence = Some(group.removed.len() as u64);
+    result.problem.occurrence = Some(group.removed.len() as u64);
     results.push(result.since(Some(last.at)));
 }

@@ -5,7 +5,7 @@
 //! so it must be long in two consecutive epochs. Beyond 10,000 requests the server drops the whole queue.
 
 use super::level::{compare, fault, without_data};
-use super::{CauseKind, Check, CheckResult, Context, Measure, Severity, Subject, Unit, Verdict};
+use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
 use crate::base::name::thousands;
 use crate::base::rules::STANDING_EPOCHS_MIN;
 use crate::base::stamp::human_duration;
@@ -20,17 +20,17 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} is keeping up with its API requests",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let (Some(pending), Some(leader)) = (group.pending, &group.authority) else {
         results.extend(
             too_busy_to_respond(check, group, context).or_else(|| without_data(check, group, None, context)),
         );
         return;
     };
-    let result = CheckResult::new(check, group, None, Verdict::Unknown);
+    let result = Finding::new(check, group, None, Verdict::Unknown);
     let limit = context.rules.limits.pending.saturating_add(1);
     let measure = Measure { value: pending, limit, critical: None, unit: Unit::Requests };
     let mut result = compare(result, measure, context, CauseKind::PendingHigh, || {
@@ -50,7 +50,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let standing = group.pending_over.is_some_and(|over| over.epochs >= STANDING_EPOCHS_MIN);
     if result.verdict == Verdict::Fault && !standing && !context.is_open(&result) {
         // A single epoch above the limit may be just a burst.
-        result = CheckResult::new(check, group, None, Verdict::Unknown);
+        result = Finding::new(check, group, None, Verdict::Unknown);
         result.measure = Some(measure);
     }
     if result.verdict == Verdict::Fault {
@@ -61,7 +61,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
 
 /// Detects a leader that is too overloaded to report its API request queue: it is running and shows load, but
 /// has not responded for longer than `--lost-contact-silent`.
-fn too_busy_to_respond(check: &Check, group: &GroupView, context: &Context<'_>) -> Option<CheckResult> {
+fn too_busy_to_respond(check: &Check, group: &GroupView, context: &Context<'_>) -> Option<Finding> {
     let leader = group.peer(group.silent_leader?)?;
     let silence = leader.symptoms.silence.filter(|it| it.duration() > context.rules.lost_contact_silent)?;
     let runs = leader.symptoms.answers_statsz || !leader.symptoms.still_receive.is_empty();
@@ -79,6 +79,6 @@ fn too_busy_to_respond(check: &Check, group: &GroupView, context: &Context<'_>) 
     );
     let because =
         vec![format!("it has not responded for {}", human_duration(silence.duration())), load.to_owned()];
-    let result = CheckResult::new(check, group, None, Verdict::Fault);
+    let result = Finding::new(check, group, None, Verdict::Fault);
     Some(fault(result, CauseKind::PendingHigh, words, because).since(Some(silence.since)))
 }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::{CauseKind, Check, CheckResult, Context, Grounds, Problem, Severity, Subject, Verdict, Witness};
+use super::{CauseKind, Check, Context, Finding, Grounds, Problem, Severity, Subject, Verdict, Witness};
 use crate::base::code;
 use crate::base::rules::{STANDING_EPOCHS_MIN, UNHEARD_MIN};
 use crate::base::stamp::human_duration;
@@ -26,10 +26,10 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Membership,
     well: "{} is reachable",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let lasting = group
         .unheard
         .filter(|streak| streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() >= UNHEARD_MIN);
@@ -39,16 +39,16 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         None if group.heard => Verdict::Clear,
         None => Verdict::Unknown,
     };
-    let mut result = CheckResult::new(check, group, None, verdict);
+    let mut result = Finding::new(check, group, None, verdict);
     if let Some(streak) = lasting {
         let duration = human_duration(context.now.since(streak.since));
         let others = if group.neighbours_answer { "other servers in their cluster" } else { "other servers" };
         let because = vec![format!("none of them has responded for {duration}, but {others} have")];
-        result.is_impact_local = !group.neighbours_answer;
         let problem = Problem {
             grounds: (verdict == Verdict::Fault).then_some(Grounds::Observed),
             witnesses: vec![Witness::Unheard],
             since: Some(streak.since),
+            is_impact_local: !group.neighbours_answer,
             ..Problem::default()
         };
         result.problem = problem.into();

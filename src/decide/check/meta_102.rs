@@ -2,7 +2,7 @@
 //! take over either. This check is specific to metawatch.
 
 use super::level::{each_peer, fault};
-use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
+use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
 use crate::base::name::thousands;
 use crate::base::stamp::human_duration;
 use crate::observe::view::{GroupView, PeerView};
@@ -16,10 +16,10 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} is current",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     each_peer(check, group, context, results, |result, peer: &PeerView| {
         peer.load.as_ref()?;
         let Some((streak, first, last)) = peer.symptoms.behind else {

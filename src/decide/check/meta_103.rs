@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
-use super::{Check, CheckResult, Context, ProbableCause, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Severity, Subject, Verdict};
 use crate::base::code;
 use crate::base::name::{PeerId, join_some};
 use crate::base::stamp::human_duration;
@@ -20,13 +20,13 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "{} is running without restarts",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let Some(restarts) = context.history.restarts(group) else { return };
     if let Some(found) = restarts.running_loop(context.now) {
-        results.push(explain(CheckResult::new(check, group, None, Verdict::Fault), group, restarts, found));
+        results.push(explain(Finding::new(check, group, None, Verdict::Fault), group, restarts, found));
     } else if let Some(open) = without_data(check, group, None, context) {
         // A watcher that inherited the alert without seeing the crash loop must observe a full `LOOP_WINDOW`
         // without crashes before resolving it.
@@ -37,7 +37,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     }
 }
 
-fn explain(mut result: CheckResult, group: &GroupView, restarts: &Restarts, found: CrashLoop) -> CheckResult {
+fn explain(mut result: Finding, group: &GroupView, restarts: &Restarts, found: CrashLoop) -> Finding {
     let recent = restarts.recent();
     let all: BTreeSet<PeerId> = recent.iter().map(|crash| crash.peer).collect();
     // A watcher that has taken over may know about the crash loop but not the crashes that started it. In
@@ -75,11 +75,11 @@ fn explain(mut result: CheckResult, group: &GroupView, restarts: &Restarts, foun
         costs.push("one more failure at that time would have cost the group its quorum".to_owned());
     }
     result.severity = if costs.is_empty() { Severity::Warning } else { Severity::Critical };
-    result.rules_out_critical = costs.is_empty() && last.since(found.since) > LOOP_WINDOW;
+    result.problem.rules_out_critical = costs.is_empty() && last.since(found.since) > LOOP_WINDOW;
     let changes = if all.len() > 1 { counts(&all) } else { format!("{count} times") };
     costs.insert(0, format!("restarted with no shutdown or lame duck event: {changes}"));
-    result.rule = Some(CHECK.event);
-    result.occurrence = Some(count);
-    result.due_to = looping.into_iter().collect();
+    result.problem.rule = Some(CHECK.event);
+    result.problem.occurrence = Some(count);
+    result.problem.due_to = looping.into_iter().collect();
     fault(result, ProbableCause::CrashLoop, words, costs).since(Some(found.since))
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
-use super::{Check, CheckResult, Context, ProbableCause, Problem, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Severity, Subject, Verdict};
 use crate::base::code;
 use crate::base::name::{PeerId, join_some};
 use crate::observe::view::{Answer, GroupView, PeerView, RouteMesh};
@@ -19,12 +19,12 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "{} has all its routes",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let Some(mesh) = context.history.mesh(group) else { return };
-    let result = || CheckResult::new(check, group, None, Verdict::Unknown);
+    let result = || Finding::new(check, group, None, Verdict::Unknown);
     let lives = |peer: &PeerView| peer.answer != Answer::None || peer.has_other_sign_of_life();
     let both_live = |ends: &[PeerId; 2]| ends.iter().all(|end| group.peer(*end).is_some_and(lives));
     let gateways = || mesh.gateways.missing();
@@ -39,15 +39,17 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         let (words, because): (Vec<_>, Vec<_>) =
             describe_gateways(mesh).into_iter().chain(describe_routes(mesh, group)).unzip();
         let words = format!("{}, so requests between them are lost", words.join(", and "));
-        let found = fault(result(), probable_cause, words, because).since(Some(since));
-        results.push(CheckResult { rule: Some(CHECK.event), missing_gateways, ..found });
+        let mut found = fault(result(), probable_cause, words, because).since(Some(since));
+        found.problem.rule = Some(CHECK.event);
+        found.problem.missing_gateways = missing_gateways;
+        results.push(found);
     } else if mesh.uncertain(context.now).any(both_live) || mesh.gateways.is_uncertain(context.now) {
         results.push(result());
     } else if let Some(mut open) = without_data(check, group, None, context) {
         let is_complete = mesh.is_complete(context.now);
         if is_complete && mesh.gateways.exist() {
             let words = Some(format!("meta group {} has all its routes and gateways", group.key));
-            open.problem = Problem { words, ..Problem::default() }.into();
+            open.problem.words = words;
         }
         results.push(if is_complete { open.with(Verdict::Clear) } else { open });
     }

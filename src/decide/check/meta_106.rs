@@ -2,7 +2,7 @@
 //! This check is specific to metawatch.
 
 use super::level::fault;
-use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
+use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
 use crate::base::code;
 use crate::base::code::META_001;
 use crate::decide::catch_up::CatchUp;
@@ -17,20 +17,20 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "the replicas on {} are making progress",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let inventory = context.inventories.get(&group.key);
     let Some(inventory) = inventory.filter(|inventory| group.heard && !inventory.hosts.is_empty()) else {
         return;
     };
     for peer in &group.peers {
-        let result = CheckResult::new(check, group, Some(peer.id), Verdict::Unknown);
-        let is_gone = |other: &CheckResult| other.peer == Some(peer.id) && other.verdict == Verdict::Gone;
+        let result = Finding::new(check, group, Some(peer.id), Verdict::Unknown);
+        let is_gone = |other: &Finding| other.peer == Some(peer.id) && other.verdict == Verdict::Gone;
         // Treat a peer that has only just recovered as still offline, because our listing of its replicas
         // dates from the outage.
-        let is_offline = |other: &CheckResult| {
+        let is_offline = |other: &Finding| {
             let is_back = || other.verdict == Verdict::Clear && context.is_open(other);
             other.check == META_001
                 && other.peer == Some(peer.id)

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::level::{fault, without_data};
-use super::{Check, CheckResult, Context, Finding, ProbableCause, Severity, Subject, Verdict, peers_of};
+use super::{Check, Context, Finding, ProbableCause, Severity, Subject, Verdict, peers_of};
 use crate::base::code::{META_001, META_107};
 use crate::base::name::{PeerId, join_some, shortened};
 use crate::base::stamp::Stamp;
@@ -30,15 +30,15 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "all streams in {} have their leaders and replicas",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let Some(inventory) = context.confirmed_inventories.unwrap_or(context.inventories).get(&group.key) else {
         return results.extend(without_data(check, group, None, context));
     };
     let is_offline = |peer| {
-        let is_suspect = |it: &CheckResult| it.verdict.is_bad() || context.is_open(it);
+        let is_suspect = |it: &Finding| it.verdict.is_bad() || context.is_open(it);
         results.iter().any(|it| it.peer == Some(peer) && it.check == META_001 && is_suspect(it))
     };
     let group_inventory = GroupInventory {
@@ -59,9 +59,10 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         let since = lasting.iter().filter_map(|it| it.since_ns).min();
         Some(group_inventory.describe(&lasting).since(since.map(|ns| Stamp::at_wall(ns, context.now))))
     };
-    results.extend(
-        found.map(|found| CheckResult { rules_out_critical: group_inventory.rules_out_critical(), ..found }),
-    );
+    if let Some(mut found) = found {
+        found.problem.rules_out_critical = group_inventory.rules_out_critical();
+        results.push(found);
+    }
 }
 
 /// Evaluates META_107 for a one-shot command, which cannot wait for a fault to persist. `findings` are the
@@ -70,7 +71,7 @@ pub(crate) fn broken_assets(
     group: &GroupView,
     findings: &[Finding],
     inventory: &Inventory,
-) -> Option<CheckResult> {
+) -> Option<Finding> {
     let is_offline = |peer| peers_of(findings).any(|it| it.peer == Some(peer) && it.verdict.is_bad());
     let group_inventory = GroupInventory::new(group, inventory, is_offline, true);
     let broken: Vec<&Placement> = group_inventory.broken().collect();
@@ -143,7 +144,7 @@ impl<'a> GroupInventory<'a> {
         (is_down || self.cannot_write(placement).any(has_error)) && placement.totals().0 > 0
     }
 
-    /// Returns these streams' share of [`CheckResult::outage`]. The servers count too, because the first write error
+    /// Returns these streams' share of [`Problem::outage`]. The servers count too, because the first write error
     /// can make a stream unavailable while it elects a leader, and the second for good. Streams on an offline peer
     /// are left to that peer's page.
     fn outage(&self, placement: &Placement) -> u64 {
@@ -189,7 +190,7 @@ impl<'a> GroupInventory<'a> {
         placement.condition.availability(&placement.members, &self.serving).unwrap_or(Availability::Degraded)
     }
 
-    fn describe(&self, broken: &[&Placement]) -> CheckResult {
+    fn describe(&self, broken: &[&Placement]) -> Finding {
         let first = broken
             .iter()
             .flat_map(|it| it.keys().take(NAMED_MAX).map(|key| (self.availability(it), key, *it)));
@@ -245,21 +246,22 @@ impl<'a> GroupInventory<'a> {
         };
         let because = first.iter().take(NAMED_MAX).filter_map(|(_, key, it)| self.reason(key, it)).collect();
         let mut result =
-            fault(CheckResult::new(&CHECK, self.group, None, Verdict::Fault), probable_cause, words, because);
+            fault(Finding::new(&CHECK, self.group, None, Verdict::Fault), probable_cause, words, because);
         if broken.iter().any(|it| self.is_critical(it)) {
             result.severity = Severity::Critical;
         }
         // A change of this value publishes an `updated` event. It leaves out the consumer counts, so that
         // short-lived consumers don't trigger updates.
-        result.occurrence =
+        result.problem.occurrence =
             Some(u64::from(due_to.is_empty()).rotate_left(63) ^ unavailable.0.rotate_left(28) ^ degraded.0);
-        result.outage = Some(broken.iter().map(|it| self.outage(it)).sum());
+        result.problem.outage = Some(broken.iter().map(|it| self.outage(it)).sum());
         if !due_to.is_empty() {
             let has_error = first.iter().any(|(.., it)| !it.condition.errors.is_empty());
             let cause = self.brief_cause(&due_to, has_error);
-            result.brief_words = vec![format!("{assets}: {cause}"), cause];
+            result.problem.brief_words = vec![format!("{assets}: {cause}"), cause];
         }
-        CheckResult { due_to: due_to.into_iter().collect(), ..result }
+        result.problem.due_to = due_to.into_iter().collect();
+        result
     }
 
     /// Describes the write failure, as in `s1, s2 cannot write (no space left on device)`.

@@ -4,7 +4,7 @@
 //! Source: `server.id` of each peer's own reply, before and after a time without any reply.
 
 use super::level::{fault, without_data};
-use super::{Check, CheckResult, Context, Measure, ProbableCause, Problem, Severity, Subject, Unit, Verdict};
+use super::{Check, Context, Finding, Measure, ProbableCause, Severity, Subject, Unit, Verdict};
 use crate::base::code;
 use crate::base::name::{Name, join_some};
 use crate::base::stamp::{human_duration, millis};
@@ -19,10 +19,10 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "{} is available",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let open = without_data(check, group, None, context);
     let last = context
         .history
@@ -32,16 +32,16 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let is_due =
         |last: &&TotalOutage| last.facts.stage == OutageStage::Confirmed || (open.is_some() && !group.led);
     if let Some(total_outage) = last.filter(is_due) {
-        results.push(explain(CheckResult::new(check, group, None, Verdict::Fault), group, total_outage));
+        results.push(explain(Finding::new(check, group, None, Verdict::Fault), group, total_outage));
     } else if let Some(mut open) = open {
         let words = last.map(|last| format!("meta group {} has recovered ({})", group.key, headline(last)));
-        open.problem = Problem { words, ..Problem::default() }.into();
+        open.problem.words = words;
         open.measure = last.map(measure);
         results.push(if group.led { open.with(Verdict::Clear) } else { open });
     }
 }
 
-fn explain(mut result: CheckResult, group: &GroupView, total_outage: &TotalOutage) -> CheckResult {
+fn explain(mut result: Finding, group: &GroupView, total_outage: &TotalOutage) -> Finding {
     let TotalOutage { since, until, facts } = total_outage;
     let (restarted, size) = (facts.restarted.len() as u64, group.size.unwrap_or_default());
     let mut because = vec![
@@ -67,9 +67,9 @@ fn explain(mut result: CheckResult, group: &GroupView, total_outage: &TotalOutag
         result.severity = Severity::Warning;
         because.push("they may have restarted one after the other".to_owned());
     }
-    result.rule = Some(CHECK.event);
+    result.problem.rule = Some(CHECK.event);
     result.measure = Some(measure(total_outage));
-    result.occurrence = Some(until.since(*since).as_secs());
+    result.problem.occurrence = Some(until.since(*since).as_secs());
     fault(result, ProbableCause::AllWereDown, headline(total_outage), because).since(Some(*since))
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
-use super::{Check, CheckResult, Context, ProbableCause, Problem, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Severity, Subject, Verdict};
 use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
 use crate::decide::asset_text::{counted, some_names};
@@ -27,10 +27,10 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "message loss alert expired for {}. Messages may still be missing",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let Some(inventory) = context.inventories.get(&group.key) else {
         return results.extend(without_data(check, group, None, context));
     };
@@ -38,7 +38,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         // The default resolution text ends in "again", which would suggest that the messages are back.
         let words = Some(check.well.replace("{}", &format!("meta group {}", group.key)));
         let mut open = without_data(check, group, None, context)?;
-        open.problem = Problem { words, ..Problem::default() }.into();
+        open.problem.words = words;
         Some(open.with(Verdict::Clear))
     }));
 }
@@ -49,30 +49,31 @@ pub(crate) fn lost_messages(
     inventory: &Inventory,
     now: Stamp,
     names: bool,
-) -> Option<CheckResult> {
+) -> Option<Finding> {
     let losses: Vec<&MessageLoss> = inventory.recent_losses(now.wall_ns()).collect();
     let parts = [of_streams(&losses, names), of_consumers(inventory, names)];
     let (words, because): (Vec<_>, Vec<_>) = parts.into_iter().flatten().unzip();
     if words.is_empty() {
         return None;
     }
-    let result = CheckResult::new(&CHECK, group, None, Verdict::Fault);
+    let result = Finding::new(&CHECK, group, None, Verdict::Fault);
     let has_file_streams = losses.iter().any(|loss| loss.has_file_streams());
     let has_orphans = losses.iter().any(|loss| loss.has_orphans());
     let cause = if has_orphans { ProbableCause::OrphansDeleted } else { ProbableCause::MessagesLost };
     let mut result = fault(result, cause, words.join(", and "), because.concat());
     if has_orphans {
-        result.brief_words.push("the servers have deleted streams".to_owned());
+        result.problem.brief_words.push("the servers have deleted streams".to_owned());
     }
     if has_file_streams || losses.iter().any(|loss| inventory.confirms_orphans(loss)) {
         result.severity = Severity::Critical;
     }
     // A consumer that is ahead can keep the alert open long after the critical losses have expired.
-    result.rules_out_critical = !has_orphans && !has_file_streams;
+    result.problem.rules_out_critical = !has_orphans && !has_file_streams;
     let since = losses.first().map(|oldest| Stamp::at_wall(oldest.found_ns, now));
     // Withdrawing the caution against restarts needs an event too.
-    let occurrence = losses.last().map(|newest| newest.found_ns.unsigned_abs() + u64::from(has_orphans));
-    Some(CheckResult { occurrence, ..result.since(since) })
+    result.problem.occurrence =
+        losses.last().map(|newest| newest.found_ns.unsigned_abs() + u64::from(has_orphans));
+    Some(result.since(since))
 }
 
 /// Returns the headline and the reasons for the streams that have lost messages or disappeared.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::level::fault;
-use super::{Check, CheckResult, Context, ProbableCause, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Severity, Subject, Verdict};
 use crate::decide::asset_text::{counted, some_names};
 use crate::observe::gate_reports::{GateReport, LastGateReport};
 use crate::observe::view::GroupView;
@@ -20,14 +20,14 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "any one server in {} can be stopped",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     // If `ok-to-stop --any` is no longer being run, there is no finding, so an open alert expires.
     let gate = context.gate_reports.and_then(|gate_reports| gate_reports.of(&group.key, context.now));
     let Some(LastGateReport { report, since, reported }) = gate else { return };
-    let result = CheckResult::new(check, group, None, Verdict::Clear);
+    let result = Finding::new(check, group, None, Verdict::Clear);
     let is_open = context.is_open(&result);
     if report.open {
         results.extend(is_open.then_some(result));
@@ -36,7 +36,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     }
 }
 
-fn describe(result: CheckResult, report: &GateReport, names: bool) -> CheckResult {
+fn describe(result: Finding, report: &GateReport, names: bool) -> Finding {
     let named = if names { &report.assets[..] } else { &[] };
     let assets = match named.first() {
         Some((first, _)) => some_names(first, report.asset_count),

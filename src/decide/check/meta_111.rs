@@ -2,7 +2,7 @@
 //! This check is specific to metawatch.
 
 use super::level::{fault, without_data};
-use super::{Check, CheckResult, Context, Grounds, ProbableCause, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, Grounds, ProbableCause, Severity, Subject, Verdict};
 use crate::base::name::{printable, shortened};
 use crate::observe::inventory::RecurringTask;
 use crate::observe::view::GroupView;
@@ -19,10 +19,10 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "metawatch can connect and list the streams of {}",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     // With `--inventory off` there is no finding, so an alert that is still open expires.
     let Some(health) = context.task_health else { return };
     let Some((task, failures)) = health.lasting(&group.key) else {
@@ -43,7 +43,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
         reason.split_once(": ").filter(|(first, _)| first.contains("://")).map_or(&*reason, |(_, rest)| rest);
     let words = format!("metawatch cannot {what}: {brief}");
     let because = vec![reason, format!("{} attempts in a row have failed", failures.count), cost.to_owned()];
-    let result = CheckResult::new(check, group, None, Verdict::Fault);
+    let result = Finding::new(check, group, None, Verdict::Fault);
     let mut result = fault(result, ProbableCause::WatcherImpaired, words, because);
     result.problem.change(|problem| problem.grounds = Some(Grounds::Observed));
     results.push(result.since(Some(failures.since)));

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{CauseKind, CheckResult, ProbableCause};
+use super::{CauseKind, Finding, ProbableCause};
 use crate::base::name::join_some;
 use crate::base::rules::CHANGE_SHOWN;
 use crate::base::stamp::Stamp;
@@ -27,8 +27,8 @@ impl RemovedNames {
     }
 
     /// Returns the removed servers that may be the reason for a fault.
-    pub(crate) fn behind(result: &CheckResult, group: &GroupView) -> Self {
-        let is_related = |peer: &&RemovedPeer| match result.probable_cause {
+    pub(crate) fn behind(result: &Finding, group: &GroupView) -> Self {
+        let is_related = |peer: &&RemovedPeer| match result.problem.probable_cause {
             // Replicas stay unassigned until someone adds a server, however long ago the removal was.
             Some(ProbableCause::ReplicasUnassigned) => true,
             Some(
@@ -90,7 +90,7 @@ impl RemovedNames {
 
 /// Whether a removal that nobody saw may be the reason for a fault. That is so for a one-shot command, and for a
 /// watcher that found the fault when it started.
-pub(crate) fn may_have_missed_removal(result: &CheckResult, group: &GroupView) -> bool {
+pub(crate) fn may_have_missed_removal(result: &Finding, group: &GroupView) -> bool {
     let watched_before = result.problem.since.zip(group.first_heard).map(|(since, first)| since.since(first));
     watched_before.is_none_or(|watched| watched < FOUND_AT_START)
 }

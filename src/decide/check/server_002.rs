@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::level::{each_peer, fault};
-use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
+use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
 use crate::base::name::Name;
 use crate::observe::view::{GroupView, PeerView};
 use crate::observe::wire::{self, Version};
@@ -18,10 +18,10 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} is running the same version as its peers",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let version = |peer: &PeerView| {
         let version = &peer.load.as_ref()?.version;
         Some((wire::version(version.as_str())?, version.clone()))

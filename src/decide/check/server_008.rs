@@ -6,7 +6,7 @@
 //! configured as critical.
 
 use super::level::{each_peer, fault};
-use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
+use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
 use crate::base::rules::CHANGE_SHOWN;
 use crate::base::stamp::human_duration;
 use crate::observe::view::{GroupView, Run};
@@ -20,10 +20,10 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} is running without restarts",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     let severity =
         if context.rules.limits.restarts_critical { Severity::Critical } else { Severity::Warning };
     each_peer(check, group, context, results, |mut result, peer| {
@@ -47,7 +47,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
             format!("before that, it had not responded for {away}"),
         ];
         result.severity = severity;
-        result.occurrence = Some(restart.times.into());
+        result.problem.occurrence = Some(restart.times.into());
         Some(fault(result, CauseKind::Restarted, words, because).since(Some(restart.at)))
     });
 }

@@ -5,7 +5,7 @@
 //! default, and is meant for systems where every stream has a limit.
 
 use super::level::each_peer;
-use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, server_019};
+use super::{CauseKind, Check, Context, Finding, Severity, Subject, server_019};
 use crate::base::rules::STORAGE_SHARE_MAX;
 use crate::observe::view::GroupView;
 
@@ -18,10 +18,10 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} has room in its reserved storage",
-    run: super::findings_only,
+    run,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     each_peer(check, group, context, results, |result, peer| {
         let load = peer.load.as_ref()?;
         let room = load.usage.reserved_storage.get()?;

@@ -8,9 +8,7 @@
 //! streams already occupy (`server/jetstream.go`, `dynJetStreamConfig`).
 
 use super::level::{compare, each_peer};
-use super::{
-    CauseKind, Check, CheckResult, Context, Measure, ProbableCause, Severity, Subject, Unit, Verdict,
-};
+use super::{CauseKind, Check, Context, Finding, Measure, ProbableCause, Severity, Subject, Unit, Verdict};
 use crate::base::name::bytes;
 use crate::base::rules::STORAGE_BELIEVED_MAX;
 use crate::base::stamp::human_duration;
@@ -26,7 +24,7 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "{} has enough free storage",
-    run: super::findings_only,
+    run,
 };
 
 /// The default `max_payload`. Even streams with `max_bytes` need this much spare storage, because the server
@@ -43,13 +41,13 @@ pub(super) struct StorageLimit {
     pub(super) share_max: u64,
 }
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
     each_peer(check, group, context, results, |result, peer| {
         let load = peer.load.as_ref()?;
         let on_disk = judge(result.clone(), peer, load, "its JetStream storage limit", context);
         let memory = Load { usage: load.usage.of_memory(), growth: None, ..load.clone() };
         let in_memory = judge(result, peer, &memory, "its JetStream memory limit", context);
-        let fault = |result: &CheckResult| {
+        let fault = |result: &Finding| {
             result.measure.filter(|_| result.verdict.is_bad()).map(|measure| measure.value)
         };
         if in_memory.as_ref().and_then(fault) <= on_disk.as_ref().and_then(fault) {
@@ -65,12 +63,12 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
 }
 
 fn judge(
-    mut result: CheckResult,
+    mut result: Finding,
     peer: &PeerView,
     load: &Load,
     label: &'static str,
     context: &Context<'_>,
-) -> Option<CheckResult> {
+) -> Option<Finding> {
     let limits = &context.rules.limits;
     let storage_limit = StorageLimit {
         bytes: load.usage.max_storage.get()?,
@@ -102,13 +100,13 @@ fn is_bounded(usage: &Usage, limit: u64, warning: u64) -> bool {
 /// Compares the storage usage of a peer with the available space. Returns `None` if the percentage is not
 /// known.
 pub(super) fn share(
-    result: CheckResult,
+    result: Finding,
     peer: &PeerView,
     load: &Load,
     storage_limit: &StorageLimit,
     context: &Context<'_>,
     kind: CauseKind,
-) -> Option<CheckResult> {
+) -> Option<Finding> {
     let stored =
         load.usage.storage.get().filter(|stored| *stored <= storage_limit.bytes.max(STORAGE_BELIEVED_MAX))?;
     // Both values are below 2^60, so a hundred times as much fits in 128 bits.

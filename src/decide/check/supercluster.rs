@@ -9,7 +9,7 @@ mod bystander;
 
 use super::attribution::{Attribution, NAMED_MAX};
 use super::clusters::{self, has_announced_stop};
-use super::{CauseKind, CheckResult, Context, ProbableCause, Verdict, unreachable};
+use super::{CauseKind, Context, Finding, ProbableCause, Verdict, unreachable};
 use crate::base::code;
 use crate::base::name::Name;
 use crate::observe::view::{Answer, GroupView, PeerView};
@@ -26,12 +26,12 @@ struct Explanation {
 
 /// Sets the root cause on each of a group's problems, and marks the results if offline peers may still serve
 /// the clients of their own cluster.
-pub(super) fn attribute(results: &mut [CheckResult], group: &GroupView, context: &Context<'_>) {
+pub(super) fn attribute(results: &mut [Finding], group: &GroupView, context: &Context<'_>) {
     let (mut is_impact_local, mut attributed) = (false, 0);
     for result in results.iter_mut().filter(|result| result.verdict.is_bad()) {
         if result.check == code::META_006 {
             attribute_lost_quorum(result, group, context);
-            is_impact_local |= result.attribution.is_some();
+            is_impact_local |= result.problem.attribution.is_some();
         }
         let peer = result.peer.filter(|_| result.check == code::META_001).and_then(|id| group.peer(id));
         let Some(peer) = peer.filter(|peer| is_only_unreachable(result, peer)) else { continue };
@@ -45,7 +45,7 @@ pub(super) fn attribute(results: &mut [CheckResult], group: &GroupView, context:
             .or_else(|| unreachable_cluster(result, group, peer, context));
         if let Some(Explanation { attribution, headline, because }) = explanation {
             is_impact_local = true;
-            result.attribution = Some(attribution);
+            result.problem.attribution = Some(attribution);
             result.problem.change(|problem| {
                 problem.words = Some(headline);
                 problem.cause.iter_mut().for_each(|cause| cause.because.clone_from(&because));
@@ -53,12 +53,13 @@ pub(super) fn attribute(results: &mut [CheckResult], group: &GroupView, context:
         }
     }
     if is_impact_local {
-        results.iter_mut().for_each(|result| result.is_impact_local = true);
+        let alerted = results.iter_mut().filter(|result| context.concerns_alert(result));
+        alerted.for_each(|result| result.problem.is_impact_local = true);
     }
 }
 
 /// Attributes a lost quorum to the clusters that are unreachable, if there are any.
-pub(super) fn attribute_lost_quorum(result: &mut CheckResult, group: &GroupView, context: &Context<'_>) {
+pub(super) fn attribute_lost_quorum(result: &mut Finding, group: &GroupView, context: &Context<'_>) {
     if result.cause() == Some(CauseKind::TooFewMembers) {
         let shut_down = clusters::where_all_peers(group, has_announced_stop);
         let known = clusters::silent(group).into_iter().filter(|it| !shut_down.contains(it));
@@ -67,13 +68,13 @@ pub(super) fn attribute_lost_quorum(result: &mut CheckResult, group: &GroupView,
             .take(NAMED_MAX)
             .cloned()
             .collect();
-        result.attribution = (!lost.is_empty()).then_some(Attribution::Clusters(lost));
+        result.problem.attribution = (!lost.is_empty()).then_some(Attribution::Clusters(lost));
     }
 }
 
 /// Whether the cause only says that the peer is unreachable. Any other cause, such as a stop or a write
 /// error, lies with the peer itself.
-fn is_only_unreachable(result: &CheckResult, peer: &PeerView) -> bool {
+fn is_only_unreachable(result: &Finding, peer: &PeerView) -> bool {
     use CauseKind::{
         Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, HiddenFromUs, PartlyCutOff,
     };
@@ -81,7 +82,7 @@ fn is_only_unreachable(result: &CheckResult, peer: &PeerView) -> bool {
         [Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, HiddenFromUs, PartlyCutOff];
     let is_unspecific =
         |cause| cause == ProbableCause::CutOffFromLeader || kinds.map(ProbableCause::Plain).contains(&cause);
-    result.probable_cause.is_some_and(is_unspecific) && !has_announced_stop(peer)
+    result.problem.probable_cause.is_some_and(is_unspecific) && !has_announced_stop(peer)
 }
 
 /// Whether the peer responds to us, or the leader or its neighbors still hear from it.
@@ -97,7 +98,7 @@ fn may_serve_its_own_cluster(group: &GroupView, peer: &PeerView) -> bool {
 
 /// Explains a peer whose whole cluster is running, but is unreachable from either the watcher or the leader.
 fn broken_link(
-    result: &CheckResult,
+    result: &Finding,
     group: &GroupView,
     peer: &PeerView,
     context: &Context<'_>,
@@ -124,7 +125,7 @@ fn broken_link(
 
 /// Explains a silent peer whose whole cluster is silent.
 fn unreachable_cluster(
-    result: &CheckResult,
+    result: &Finding,
     group: &GroupView,
     peer: &PeerView,
     context: &Context<'_>,
@@ -158,7 +159,7 @@ fn unreachable_cluster(
     })
 }
 
-fn with_own_reasons(first: String, result: &CheckResult) -> Vec<String> {
+fn with_own_reasons(first: String, result: &Finding) -> Vec<String> {
     let own = result.problem.cause.iter().flat_map(|cause| cause.because.iter().cloned());
     std::iter::once(first).chain(own).collect()
 }

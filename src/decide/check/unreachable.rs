@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::clusters;
-use super::{CauseKind, CheckResult, Context, ProbableCause};
+use super::{CauseKind, Context, Finding, ProbableCause};
 use crate::base::code;
 use crate::base::name::{Name, join_some};
 use crate::observe::view::{Answer, GroupView, PeerView};
@@ -87,19 +87,19 @@ pub(super) fn disconnected_own_server<'a>(
 
 /// While the servers that metawatch can reach have no quorum, describes silent peers that are not known to be
 /// down as unreachable instead of offline.
-pub(super) fn reword(results: &mut [CheckResult], group: &GroupView) {
+pub(super) fn reword(results: &mut [Finding], group: &GroupView) {
     let Some(side) = group.quorum_gone().then(|| our_side(group)).flatten() else { return };
-    let is_unreachable = |result: &&mut CheckResult| {
+    let is_unreachable = |result: &&mut Finding| {
         result.check == code::META_001
             && UNREACHABLE_CAUSES
                 .iter()
-                .any(|kind| result.probable_cause == Some(ProbableCause::Plain(*kind)))
+                .any(|kind| result.problem.probable_cause == Some(ProbableCause::Plain(*kind)))
     };
     for result in results.iter_mut().filter(is_unreachable) {
         let peer = result.peer.and_then(|id| group.peer(id));
         if let Some(peer) = peer.filter(|peer| peer.answer == Answer::None && !peer.is_known_to_be_down()) {
             let words = format!("{} is unreachable from {side}", peer.label());
-            result.problem.change(|problem| problem.words = Some(words));
+            result.problem.words = Some(words);
         }
     }
 }

@@ -72,9 +72,8 @@ impl FindingReport {
         let diagnosis = assessed.alert.map(|alert| alert.diagnosis.clone()).unwrap_or_default();
         let peer = finding.peer.and_then(|id| group.peer(id));
         // Only a problem needs the check's detailed result, so skip the lookup for the many healthy findings.
-        let check_result = finding.verdict.is_bad().then(|| assessment.check_results.of(finding));
-        let explained = check_result.and_then(|check_result| {
-            event::explain_check_result(&check_result, assessment.advice_context(of_group, assessed))
+        let explained = Some(finding).filter(|finding| finding.verdict.is_bad()).and_then(|finding| {
+            event::explain_finding(finding, assessment.advice_context(of_group, assessed))
         });
         let subject = peer.map_or_else(|| format!("meta group {}", group.key), PeerView::label);
         let (summary, advice) = match explained {

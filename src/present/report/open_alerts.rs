@@ -19,8 +19,7 @@ use crate::publish::event::heartbeat::ActiveIncident;
 fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplanation {
     let Some((group, assessed)) = assessment.of_alert(alert) else { return AlertExplanation::default() };
     let FindingReport { summary, cause, advice, .. } = FindingReport::new(assessed, group, assessment);
-    let peers =
-        assessment.check_results.of(assessed.finding).due_to.iter().map(ToString::to_string).collect();
+    let peers = assessed.finding.problem.due_to.iter().map(ToString::to_string).collect();
     let is_shown = assessed.is_about_the_group() && assessed.finding.verdict.is_bad();
     let headline = is_shown.then(|| assessment.group_headline(group, assessed));
     AlertExplanation {
@@ -31,7 +30,7 @@ fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplanation {
         advice,
         caution: assessment.caution_of(group, assessed),
         peers,
-        is_impact_local: assessment.check_results.of(assessed.finding).is_impact_local,
+        is_impact_local: assessed.finding.problem.is_impact_local,
     }
 }
 

@@ -16,10 +16,9 @@ use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, AdviceContext, Caution, Responders};
 use crate::decide::alert::{Alert, Reason, Transition};
 use crate::decide::catch_up::CatchUpState;
-use crate::decide::check::clusters;
 use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::may_work_elsewhere;
-use crate::decide::check::{self, CauseKind, Check, CheckResult, Finding, Impact};
+use crate::decide::check::{self, CauseKind, Check, Finding, Impact, clusters};
 use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, carries_impact};
 use crate::observe::view::{
     self, Answer, ClusterView, EpochFacts, GroupView, History, Opinion, PeerView, Route,
@@ -31,7 +30,7 @@ pub struct EventContext<'a> {
     pub history: &'a History,
     /// The merged view of all meta groups.
     pub view: &'a ClusterView,
-    /// The check results for `view`.
+    /// The findings for `view`.
     pub findings: &'a [Finding],
     /// The number of online peers and tolerable failures in each group that has an event, by group key.
     pub impacts: BTreeMap<Name, Impact>,
@@ -46,11 +45,11 @@ pub struct EventContext<'a> {
 }
 
 /// Builds the event for an alert transition. Returns `None` if its check is unknown, or if its finding is
-/// about a group that is not in the view. `result` is the check result behind the transition, and
+/// about a group that is not in the view. `result` is the finding behind the transition, and
 /// `system_name` is the user's name for the system.
 pub(crate) fn build(
     transition: &Transition,
-    result: Option<&CheckResult>,
+    result: Option<&Finding>,
     assets: &AssetReports,
     system_name: Option<&str>,
     is_group_retired: bool,
@@ -82,8 +81,8 @@ pub(crate) fn build(
     details.quorum_incident = alert.quorum_incident().map(str::to_owned);
     details.well_since = alert.settled_since().map(|since| since.to_string());
     details.kept_running = peer.is_some_and(|peer| has_kept_running(alert, group, peer, context));
-    details.rule = result.and_then(|result| result.rule).map(str::to_owned);
-    let cause = reported.and_then(CheckResult::topic);
+    details.rule = result.and_then(|result| result.problem.rule).map(str::to_owned);
+    let cause = reported.and_then(Finding::topic);
     details.explain = (!is_resolved).then(|| explain_command(check.code, cause.as_deref()));
     let mut words = if is_group_retired && transition.reason == Reason::Forgotten {
         summary::of_retirement(alert)
@@ -93,7 +92,7 @@ pub(crate) fn build(
     words.caution = reported.and_then(|result| Caution::of(result, advice_context));
     let removal = advice::keep_away(&words.removed).filter(|_| transition.reason == Reason::Removed);
     let advice =
-        reported.map_or_else(|| Vec::from_iter(removal), |it| advice::for_check_result(it, advice_context));
+        reported.map_or_else(|| Vec::from_iter(removal), |it| advice::for_finding(it, advice_context));
     let summary = summarize(transition, words, &Labels::new(system_name, group, peer, result), &mut details);
     let condition = check.about == check::Subject::Condition;
     let mut event = AlertEvent {
@@ -115,7 +114,7 @@ pub(crate) fn build(
         peer: alert.identity.peer.map(|id| event_peer(id, &alert.subject_name, peer)),
         group: group_of_event(group, impact),
         basis: if is_resolved { None } else { alert.grounds.filter(|_| alert.fired) },
-        evidence: peer.filter(|_| !condition).map(|peer| evidence(peer, result.map(|it| &it.finding))),
+        evidence: peer.filter(|_| !condition).map(|peer| evidence(peer, result)),
         measure: result.and_then(|result| result.measure),
         cause: reported.and_then(|result| result.problem.cause.clone()),
         diagnosis: alert.diagnosis.clone(),
@@ -141,7 +140,7 @@ fn has_kept_running(alert: &Alert, group: &GroupView, peer: &PeerView, context: 
 /// Returns the summary that a notification for this firing alert would have now.
 pub(crate) fn page_summary(
     alert: &Alert,
-    result: &CheckResult,
+    result: &Finding,
     context: AdviceContext<'_>,
     counts: PeerCounts,
     report: Option<&AssetReport>,
@@ -163,7 +162,7 @@ pub(crate) fn page_summary(
 /// Returns what may be down if the alert is firing for a stuck peer.
 fn possible_impact(
     alert: &Alert,
-    result: Option<&CheckResult>,
+    result: Option<&Finding>,
     report: Option<&AssetReport>,
 ) -> Option<AssetImpact> {
     // Don't require a confirmed fault, because a watcher that has just taken over may only suspect the peer.
@@ -173,7 +172,7 @@ fn possible_impact(
 
 fn event_text(
     transition: &Transition,
-    result: Option<&CheckResult>,
+    result: Option<&Finding>,
     check: &Check,
     group: &GroupView,
     counts: PeerCounts,
@@ -278,9 +277,9 @@ impl Labels {
         system: Option<&str>,
         group: &GroupView,
         peer: Option<&PeerView>,
-        result: Option<&CheckResult>,
+        result: Option<&Finding>,
     ) -> Self {
-        let attribution = result.and_then(|result| result.attribution.as_ref());
+        let attribution = result.and_then(|result| result.problem.attribution.as_ref());
         let places = attribution.into_iter().flat_map(|it| it.names().iter().chain(clusters::all(group)));
         let comparable = if group.peers.len() <= Self::COMPARED_PEERS_MAX { &group.peers[..] } else { &[] };
         Self {
@@ -297,8 +296,8 @@ impl Labels {
 }
 
 /// Whether the unavailable streams and consumers may still work for clients on the other side of a partition.
-fn is_impact_local(group: &GroupView, result: Option<&CheckResult>) -> bool {
-    may_work_elsewhere(group) || result.is_some_and(|result| result.is_impact_local)
+fn is_impact_local(group: &GroupView, result: Option<&Finding>) -> bool {
+    may_work_elsewhere(group) || result.is_some_and(|result| result.problem.is_impact_local)
 }
 
 /// Returns the prefix for a summary: the configured system name, or else the cluster name. The group's name

@@ -1,11 +1,11 @@
-//! Describes a check result directly, for reports that can't reuse the text of an alert.
+//! Describes a finding directly, for reports that can't reuse the text of an alert.
 
 use super::summary;
 use crate::base::code;
 use crate::decide::advice::{self, Advice, AdviceContext};
-use crate::decide::check::{self, CheckResult, Verdict};
+use crate::decide::check::{self, Finding, Verdict};
 
-/// The headline and advice for a check result, for status reports that have no alert event to take them from.
+/// The headline and advice for a finding, for status reports that have no alert event to take them from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explained {
     /// What is wrong, without the group's peer counts: `s3 is offline (stopped)`.
@@ -15,7 +15,7 @@ pub struct Explained {
 }
 
 /// Returns the headline and advice for a confirmed or suspected fault, or `None` for any other verdict.
-pub(crate) fn explain_check_result(result: &CheckResult, context: AdviceContext<'_>) -> Option<Explained> {
+pub(crate) fn explain_finding(result: &Finding, context: AdviceContext<'_>) -> Option<Explained> {
     let AdviceContext { group, diagnosis, .. } = context;
     let name = result.peer.map(|id| group.label_of(id));
     let check = check::by_code(result.check)?;
@@ -34,5 +34,5 @@ pub(crate) fn explain_check_result(result: &CheckResult, context: AdviceContext<
         }
         (Verdict::Clear | Verdict::Gone | Verdict::Unknown, _) => return None,
     };
-    Some(Explained { headline, advice: advice::for_check_result(result, context) })
+    Some(Explained { headline, advice: advice::for_finding(result, context) })
 }

@@ -9,11 +9,10 @@ use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::advice::Caution;
 use crate::decide::alert::{Alert, Reason, State};
 use crate::decide::check::attribution::Attribution;
-use crate::decide::check::clusters;
 use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::{absentees, may_work_elsewhere, missing_peers, our_side};
 use crate::decide::check::{
-    self, CauseKind, Check, CheckResult, Finding, Grounds, Impact, ProbableCause, Site, Verdict, Witness,
+    self, CauseKind, Check, Finding, Grounds, Impact, ProbableCause, Site, Verdict, Witness, clusters,
     offline,
 };
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
@@ -56,13 +55,13 @@ impl EventText {
     }
 
     /// Adds the removals that may be the reason for a fault, with the warning about them.
-    pub(super) fn with_removals(mut self, result: &CheckResult, group: &GroupView) -> Self {
+    pub(super) fn with_removals(mut self, result: &Finding, group: &GroupView) -> Self {
         let removed = RemovedNames::behind(result, group);
         if !removed.is_empty() && result.cause() != Some(CauseKind::SizeDecreased) {
             let sentence = format!(". {}", removed.were_removed());
             self.headline += &sentence;
             self.description += &sentence;
-            let is_loss = result.probable_cause == Some(ProbableCause::MessagesLost);
+            let is_loss = result.problem.probable_cause == Some(ProbableCause::MessagesLost);
             let what = if is_loss { "messages lost" } else { "replicas missing" };
             self.brief_headlines = vec![format!("{what}{sentence}")];
         }
@@ -122,7 +121,7 @@ pub(super) fn of_lasting_removal(removed: RemovedNames) -> EventText {
 }
 
 /// Returns a fault's headline with the removals that may be its reason, for a report.
-pub(super) fn with_removals(headline: String, result: &CheckResult, group: &GroupView) -> String {
+pub(super) fn with_removals(headline: String, result: &Finding, group: &GroupView) -> String {
     EventText::plain(headline).with_removals(result, group).description
 }
 
@@ -137,7 +136,7 @@ fn has_restarted(alert: &Alert, group: &GroupView) -> bool {
 pub(super) fn of_peer(
     alert: &Alert,
     reason: Reason,
-    result: Option<&CheckResult>,
+    result: Option<&Finding>,
     name: &str,
     group: &GroupView,
     counts: PeerCounts,
@@ -171,8 +170,8 @@ pub(super) fn of_peer(
             // A leader that cannot write to its disk may stop listing its peers, so the number online is
             // unknown. Use the last known number. The usual fallback, the number of responding peers, would
             // include the failed leader.
-            let cannot_write =
-                result.is_some_and(|result| result.probable_cause == Some(ProbableCause::CannotWrite));
+            let cannot_write = result
+                .is_some_and(|result| result.problem.probable_cause == Some(ProbableCause::CannotWrite));
             let impact = counts.impact;
             let online = impact.online.or(impact.last_online.filter(|_| cannot_write));
             let impact = Impact { online, failures_left: Impact::failures_left(group, online), ..impact };
@@ -203,7 +202,7 @@ pub(super) fn of_peer(
 pub(super) fn of_group(
     alert: &Alert,
     reason: Reason,
-    result: Option<&CheckResult>,
+    result: Option<&Finding>,
     check: &Check,
     group: &GroupView,
     counts: PeerCounts,
@@ -267,7 +266,7 @@ pub(super) fn of_group(
 pub(super) fn of_condition(
     alert: &Alert,
     reason: Reason,
-    result: Option<&CheckResult>,
+    result: Option<&Finding>,
     check: &Check,
     subject: &str,
     now: Stamp,
@@ -275,7 +274,9 @@ pub(super) fn of_condition(
     let duration = human_duration(now.since(alert.since));
     let headline = match (alert.state, reason) {
         (State::Resolved, Reason::Removed) => format!("{subject} was removed from the meta group"),
-        (State::Resolved, _) if result.is_some_and(|it| it.rules_out_critical && !it.verdict.is_well()) => {
+        (State::Resolved, _)
+            if result.is_some_and(|it| it.problem.rules_out_critical && !it.verdict.is_well()) =>
+        {
             let left = result.and_then(|result| result.problem.words.clone());
             format!("no longer critical: {}", left.unwrap_or_else(|| format!("{} in {subject}", check.title)))
         }
@@ -288,12 +289,12 @@ pub(super) fn of_condition(
         }
         (State::Firing | State::Suspected, _) => condition(check, subject, result),
     };
-    let brief_headlines = result.filter(|_| alert.is_open()).map(|it| it.brief_words.clone());
+    let brief_headlines = result.filter(|_| alert.is_open()).map(|it| it.problem.brief_words.clone());
     EventText { brief_headlines: brief_headlines.unwrap_or_default(), ..EventText::plain(headline) }
 }
 
 /// Returns the check's own description of the problem, or a generic one if it gave none.
-pub(super) fn condition(check: &Check, subject: &str, result: Option<&CheckResult>) -> String {
+pub(super) fn condition(check: &Check, subject: &str, result: Option<&Finding>) -> String {
     let words = result.and_then(|result| result.problem.words.clone());
     words.unwrap_or_else(|| format!("the alert for {subject} is still open ({})", check.title))
 }
@@ -320,12 +321,12 @@ pub(super) fn diagnosis(diagnosis: &[Diagnosis]) -> String {
 
 /// Whether the peer is probably dead or replaced. The servers reported such a peer offline long ago, so an
 /// update with this cause must not say "now confirmed by the servers".
-fn is_gone_for_good(result: Option<&CheckResult>) -> bool {
+fn is_gone_for_good(result: Option<&Finding>) -> bool {
     matches!(result.and_then(|result| result.cause()), Some(CauseKind::Ghost | CauseKind::Replaced))
 }
 
 /// Returns a headline such as `s3 may be offline (it is not responding)`.
-pub(super) fn suspected(name: &str, result: Option<&CheckResult>) -> String {
+pub(super) fn suspected(name: &str, result: Option<&Finding>) -> String {
     if let Some(words) = result.and_then(|result| result.problem.words.clone()) {
         return words;
     }
@@ -355,7 +356,7 @@ fn is_new(diagnosis: &[Diagnosis]) -> bool {
 pub(super) fn group_fault(
     check: &str,
     group: &GroupView,
-    result: Option<&CheckResult>,
+    result: Option<&Finding>,
     diagnosis: &[Diagnosis],
 ) -> String {
     let headline = group_headline(check, group, result, diagnosis);
@@ -368,7 +369,7 @@ pub(super) fn group_fault(
     }
 }
 
-fn with_reasons(headline: &str, result: Option<&CheckResult>) -> String {
+fn with_reasons(headline: &str, result: Option<&Finding>) -> String {
     match result.and_then(|result| result.problem.cause.as_ref()) {
         Some(cause) => format!("{headline}: {}", join_some(cause.because.clone())),
         None => format!("{headline} (no new information)"),
@@ -384,7 +385,7 @@ fn site_headline(group: &GroupView, is_suspected: bool) -> String {
 pub(crate) fn group_headline(
     check: &str,
     group: &GroupView,
-    result: Option<&CheckResult>,
+    result: Option<&Finding>,
     diagnosis: &[Diagnosis],
 ) -> String {
     if check == code::META_101 {
@@ -396,7 +397,8 @@ pub(crate) fn group_headline(
             group.key
         );
     }
-    let is_one_sided = result.is_some_and(|it| it.probable_cause == Some(ProbableCause::MajorityUnreachable));
+    let is_one_sided =
+        result.is_some_and(|it| it.problem.probable_cause == Some(ProbableCause::MajorityUnreachable));
     if let Some(side) = is_one_sided.then(|| our_side(group)).flatten() {
         return format!(
             "meta group {} has lost its quorum as seen from {side}, where the JetStream API is down",
@@ -407,19 +409,19 @@ pub(crate) fn group_headline(
 }
 
 /// Returns the clusters to which a lost quorum is attributed.
-fn lost_clusters(result: Option<&CheckResult>) -> &[Name] {
-    result.and_then(|result| result.attribution.as_ref()).map_or(&[], Attribution::names)
+fn lost_clusters(result: Option<&Finding>) -> &[Name] {
+    result.and_then(|result| result.problem.attribution.as_ref()).map_or(&[], Attribution::names)
 }
 
 /// Describes a group's fault in two forms: a short headline, and a phrase that follows the group's name.
 fn group_phrases(
     check: &str,
     group: &GroupView,
-    result: Option<&CheckResult>,
+    result: Option<&Finding>,
     diagnosis: &[Diagnosis],
 ) -> (&'static str, &'static str) {
     use ProbableCause::Plain;
-    match result.and_then(|result| result.probable_cause) {
+    match result.and_then(|result| result.problem.probable_cause) {
         _ if check == code::META_002 => {
             ("the peers do not agree on the meta leader", "has peers that do not agree on the leader")
         }
@@ -651,7 +653,7 @@ pub(crate) fn failures_survived(failures_left: i64) -> String {
     }
 }
 
-fn why_suspected(result: &CheckResult) -> &'static str {
+fn why_suspected(result: &Finding) -> &'static str {
     let has_evidence = |witness| result.problem.witnesses.contains(&witness);
     match () {
         () if has_evidence(Witness::Disabled) => "it reports that JetStream is disabled",
@@ -683,7 +685,7 @@ mod tests {
                 problem: Problem::default().into(),
             };
             assert_eq!(
-                group_headline(code::META_101, &group, Some(&finding.into()), &[]),
+                group_headline(code::META_101, &group, Some(&finding), &[]),
                 format!("all 3 servers in meta group lyon {verb} unreachable")
             );
         }
@@ -701,7 +703,12 @@ mod tests {
             verdict: Verdict::Fault,
             severity: Severity::Critical,
             measure: None,
-            problem: Problem { cause, ..Problem::default() }.into(),
+            problem: Problem {
+                cause,
+                probable_cause: Some(CauseKind::TooFewMembers.into()),
+                ..Problem::default()
+            }
+            .into(),
         };
         let never_led = |missing: &[&str]| Diagnosis {
             server: "s1".to_owned(),
@@ -710,9 +717,7 @@ mod tests {
             kind: Some(DiagnosisKind::NeverHadLeader),
             missing: missing.iter().map(ToString::to_string).collect(),
         };
-        let fault = |diagnosis: &[Diagnosis]| {
-            group_fault("META_006", &group, Some(&finding.clone().into()), diagnosis)
-        };
+        let fault = |diagnosis: &[Diagnosis]| group_fault("META_006", &group, Some(&finding), diagnosis);
         assert!(fault(&[never_led(&[])]).contains("has not elected a leader yet"));
         assert!(fault(&[]).contains("has lost its quorum"));
         // A missing peer shows that the group isn't new: all servers were restarted, and s2 did not come

@@ -2,7 +2,6 @@
 //! streams and consumers ("assets"), and merging in a running watcher's alerts.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -11,7 +10,9 @@ use super::invocation::Invocation;
 use super::runtime::block_on;
 use super::settings::{instance, monitor, one_shot_settings};
 use crate::base::rules::Rules;
-use crate::decide::check::{ASSETS_BROKEN, MESSAGES_LOST, broken_assets, lost_messages, of_group};
+use crate::decide::check::{
+    ASSETS_BROKEN, MESSAGES_LOST, broken_assets, groups_with_local_impact, lost_messages, of_group,
+};
 use crate::decide::impact;
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_report::{GroupNames, WatcherReport};
@@ -72,7 +73,7 @@ pub(super) fn assets(
     else {
         return Ok(Default::default());
     };
-    let Step { view, findings, checks, check_results, .. } = &mut observation.step;
+    let Step { view, findings, checks, .. } = &mut observation.step;
     let [is_chosen, is_loss_chosen] =
         [ASSETS_BROKEN.code, MESSAGES_LOST.code].map(|code| checks.iter().any(|check| check.code == code));
     let broken = |group: &GroupView, inventories: &Inventories| {
@@ -97,11 +98,10 @@ pub(super) fn assets(
     let faults: Vec<_> =
         view.groups.iter().flat_map(|group| [broken(group, &inventories), lost(group)]).flatten().collect();
     for fault in faults {
-        findings.insert(findings.partition_point(|it| it.group <= fault.group), fault.finding.clone());
-        Arc::make_mut(check_results).insert(fault);
+        findings.insert(findings.partition_point(|it| it.group <= fault.group), fault);
     }
     let reports = impact::reports(&inventories, view, findings, &observation.alerts, true);
-    let overview = AssetOverview::new(&reports, view, &check_results.groups_with_local_impact());
+    let overview = AssetOverview::new(&reports, view, &groups_with_local_impact(findings));
     if is_chosen || is_loss_chosen {
         observation.step.warn_of_orphans(&inventories);
     }

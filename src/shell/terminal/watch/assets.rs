@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use crate::base::stamp::Stamp;
 use crate::decide::alert::AlertTable;
-use crate::decide::check::{broken_assets, of_group};
+use crate::decide::check::{broken_assets, groups_with_local_impact, of_group};
 use crate::decide::impact;
 use crate::decide::watcher_report::GroupNames;
 use crate::observe::inventory::Inventories;
@@ -124,7 +124,7 @@ async fn list(
     });
     inventory::confirm(config, &broken, &mut inventories).await;
     let reports = impact::reports(&inventories, view, findings, alerts, true);
-    let overview = AssetOverview::new(&reports, view, &step.check_results.groups_with_local_impact());
+    let overview = AssetOverview::new(&reports, view, &groups_with_local_impact(&step.findings));
     // Drop inventories that still have unconfirmed faults. Those faults weren't rechecked, because an offline
     // peer explains them, and they would raise a false alert when the peer returns.
     inventories.retain(|key, it| !it.needs_confirming() || broken.iter().any(|group| group.key == *key));
