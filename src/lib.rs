@@ -84,6 +84,9 @@ pub use publish::{event, replicated_state, subscriber, system};
 
 pub mod pipeline;
 
+mod input;
+pub use input::recording;
+
 mod present;
 #[doc(hidden)]
 pub use present::{report, screen, status};
@@ -92,10 +95,11 @@ mod watcher;
 #[doc(hidden)]
 pub use watcher::{daemon, election};
 
-mod tools;
-pub use tools::recording;
 #[doc(hidden)]
-pub use tools::{doctor, forward};
+pub mod forward;
+
+#[doc(hidden)]
+pub mod doctor;
 
 /// All I/O, including async code and clocks.
 #[cfg(feature = "shell")]

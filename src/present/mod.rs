@@ -3,6 +3,7 @@
 //! These outputs are built from one `assessment`, so that they agree with each other.
 
 pub(crate) mod assessment;
+pub(crate) mod asset_reports;
 pub(crate) mod assets;
 pub mod page;
 mod peers;
@@ -12,6 +13,7 @@ pub mod screen;
 pub mod status;
 #[cfg(feature = "shell")]
 pub(crate) mod status_document;
+pub(crate) mod stop_report;
 pub mod table;
 #[cfg(test)]
 mod tests;

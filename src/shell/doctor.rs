@@ -17,6 +17,12 @@ use async_nats::ServerAddr;
 
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::{HEALTH_ENABLED, Question};
+use crate::doctor::forwarders::{self, PING_SUBSZ, Subscribers};
+use crate::doctor::judge::{self, AccountFacts, ClockReading, Reach};
+use crate::doctor::rights::{self, Right, Trial, Tried};
+use crate::doctor::text::with_short_names;
+use crate::doctor::user_info::{USER_INFO, UserInfo};
+use crate::doctor::{Connection, Grant, Item, Operation, Outcome, expiry, layout};
 use crate::observe::epoch::{Ended, Epoch, EpochInput};
 use crate::observe::view::ClusterView;
 use crate::pipeline::{Pipeline, Step};
@@ -27,13 +33,6 @@ use crate::shell::nats::collect::PING_JSZ;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Link, Retry, connect, jwt_expiry};
 use crate::shell::nats::publish::Mode;
-use crate::tools::doctor::forwarders::{self, PING_SUBSZ, Subscribers};
-use crate::tools::doctor::judge::{self, AccountFacts, ClockReading, Reach};
-use crate::tools::doctor::rights::{self, Right, Trial, Tried};
-use crate::tools::doctor::text::with_short_names;
-use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
-use crate::tools::doctor::{Connection, Grant, Item, Operation, Outcome};
-use crate::tools::doctor::{expiry, layout};
 use probe::{ExpectedReplies, Probe, Responses};
 use watcher_subscriptions::WatcherSubscriptions;
 

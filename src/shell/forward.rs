@@ -1,5 +1,5 @@
 //! The I/O of `metawatch forward`: subscribes to alerts and heartbeats, and sends each HTTP post in its own
-//! task. [`crate::tools::forward`] decides what to post.
+//! task. [`crate::forward`] decides what to post.
 
 mod format;
 mod ping;
@@ -20,6 +20,9 @@ use tokio::time::timeout;
 use crate::base::log::Level;
 use crate::base::name::join_some;
 use crate::base::stamp::Stamp;
+use crate::doctor::forwarders;
+use crate::forward::answer::{Answer, Meaning};
+use crate::forward::{ConnectionStatus, Forward, ForwardRules, ReceiverKind};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::log;
 use crate::shell::failure::Failure;
@@ -28,9 +31,6 @@ use crate::shell::nats::config::{ConnectConfig, Env, Secret};
 use crate::shell::nats::connect::{FailoverHandle, Retry, connect_subscriber};
 use crate::shell::nats::listen::wait_until;
 use crate::shell::service_manager::StatusLine;
-use crate::tools::doctor::forwarders;
-use crate::tools::forward::answer::{Answer, Meaning};
-use crate::tools::forward::{ConnectionStatus, Forward, ForwardRules, ReceiverKind};
 use ping::{PingService, Pinger};
 use receiver::{HttpReceiver, PostResult};
 use saver::Saver;

@@ -9,11 +9,11 @@ use serde_json::Value;
 
 use crate::base::stamp::Stamp;
 use crate::decide::check::Verdict;
+use crate::input::recording::{Item, RecordingClock, items};
 use crate::observe::view::Answer;
 use crate::pipeline::Step;
 use crate::publish::event::Snapshot;
 use crate::support::{files, golden, pipeline};
-use crate::tools::recording::{Item, RecordingClock, items};
 
 /// The true state of the cluster, as noted when the capture was made.
 #[derive(Deserialize)]

@@ -6,12 +6,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::base::stamp::Stamp;
+use crate::input::recording::items;
 use crate::observe::epoch::{Epoch, EpochInput};
 use crate::pipeline::{Pipeline, Step};
 use crate::publish::event::Outgoing;
 use crate::simulation::model::{World, server};
 use crate::support::{Random, files, pipeline};
-use crate::tools::recording::items;
 
 const HOSTILE: &[&str] = &[
     "",

@@ -6,8 +6,10 @@ use std::path::Path;
 
 use regex::Regex;
 
-const LAYERS: [&str; 9] =
-    ["base", "observe", "decide", "publish", "pipeline", "present", "watcher", "tools", "shell"];
+const LAYERS: [&str; 11] = [
+    "base", "observe", "decide", "publish", "pipeline", "input", "present", "watcher", "forward", "doctor",
+    "shell",
+];
 
 /// A path such as `crate::observe::view`.
 type Module = Vec<String>;

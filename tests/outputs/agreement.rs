@@ -11,6 +11,7 @@ use crate::base::stamp::Stamp;
 use crate::core::{check_report, metrics, scenarios, without_assets};
 use crate::decide::alert::AlertTable;
 use crate::decide::check::{CHECKS, Verdict};
+use crate::input::recording::{Item, RecordingClock, items};
 use crate::pipeline::Step;
 use crate::present::assessment::Assessment;
 use crate::present::report::exposition::{Exposition, Format};
@@ -22,7 +23,6 @@ use crate::present::status::numbers::{LeaderChanges, Numbers, Seen};
 use crate::present::status::{Limits, StatusContext, SystemStatus};
 use crate::publish::event::heartbeat;
 use crate::support::pipeline_with;
-use crate::tools::recording::{Item, RecordingClock, items};
 
 /// Returns what a watcher serves as `/status.json` and `/metrics`.
 fn served(step: &Step, alerts: &AlertTable) -> (SystemStatus, String) {

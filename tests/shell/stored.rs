@@ -8,14 +8,14 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::base::stamp::Stamp;
+use crate::forward::answer::Answer;
+use crate::forward::{Forward, ForwardRules, ReceiverKind, SavedForward};
 use crate::observe::inventory::Inventories;
 use crate::observe::view::SavedRuns;
 use crate::publish::history::IncidentLog;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::shell::files::state_file::{Persistent, StateFile, StateLocation};
 use crate::support::{RELEASES, is_json_superset, path, pipeline};
-use crate::tools::forward::answer::Answer;
-use crate::tools::forward::{Forward, ForwardRules, ReceiverKind, SavedForward};
 
 /// Reads a file as `T`, checks that nothing is missing when it is written again, and returns that JSON.
 #[track_caller]

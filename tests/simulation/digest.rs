@@ -10,8 +10,8 @@ use std::sync::LazyLock;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use crate::forward::Post;
 use crate::publish::event::Outgoing;
-use crate::tools::forward::Post;
 use crate::watcher::daemon::{Daemon, Effect, Order, Output};
 
 static FILE: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::var_os("DIGESTS").map(PathBuf::from));

@@ -14,8 +14,8 @@ use crate::base::name::PeerId;
 use crate::decide::stop_gate::fixture::{answer, gather};
 use crate::decide::stop_gate::{GateDecision, GateRequest, Safety, StopRequest};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
+use crate::present::stop_report::StopReport;
 use crate::support::{Random, print_line};
-use crate::tools::stop_report::StopReport;
 
 /// The first tokens of the subjects. No consumer filters on `debug`.
 const TOPICS: [&str; 3] = ["order", "mail", "debug"];

@@ -107,7 +107,7 @@ fn losing_memory_consumer_position_blocks_stop() {
         let keeping = ask(&cluster, &stop(&[1]));
         assert_eq!(keeping.safety(), if is_lost { Unsafe } else { Safe }, "{storage}");
         let text =
-            crate::tools::stop_report::StopReport::new(&stop(&[1]), &ask(&cluster, &accepting_loss(&[1])))
+            crate::present::stop_report::StopReport::new(&stop(&[1]), &ask(&cluster, &accepting_loss(&[1])))
                 .text();
         let says_so = text.starts_with("OK to stop s1, but 1 consumer in memory will lose its position\n");
         assert_eq!(says_so, is_lost, "{text}");
@@ -372,7 +372,7 @@ fn strict_mode_says_r1_stream_would_be_unavailable() {
     let mut cluster = FakeCluster::new(3, &[("ONE", &[2]), ("TWO", &[1, 2])]);
     cluster.change_all("ONE", "/config/storage", "file");
     let strict = StopRequest { strict: true, ..stop(&[2]) };
-    let text = crate::tools::stop_report::StopReport::new(&strict, &ask(&cluster, &strict)).text();
+    let text = crate::present::stop_report::StopReport::new(&strict, &ask(&cluster, &strict)).text();
     assert_eq!(
         text.lines().next(),
         Some("NOT OK to stop s2: 1 stream would have no quorum; 1 stream would be unavailable")
@@ -392,7 +392,7 @@ fn ok_to_stop_any_mentions_unreachable_meta_group() {
     let report = r#"{"alerts": [], "groups": [{"name": "edge", "domain": "edge", "answering": 0}]}"#;
     evidence.watcher =
         WatcherResponse::Received { report: serde_json::from_str(report).unwrap(), asked: cluster.now };
-    let text = crate::tools::stop_report::StopReport::new(&any, &evidence.decision(&any)).text();
+    let text = crate::present::stop_report::StopReport::new(&any, &evidence.decision(&any)).text();
     assert!(
         text.starts_with("OK to stop any one server in meta group default (meta group edge is unreachable"),
         "{text}"

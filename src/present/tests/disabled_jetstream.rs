@@ -56,7 +56,7 @@ fn doctor_names_servers_that_delete_their_meta_log() {
     let affected = ["2.10.25", "2.11.17", "2.12.8", "2.14.0"];
     for version in affected.into_iter().chain(["2.12.9", "2.14.1", "2.15.4"]) {
         servers[1].version = version.into();
-        let note = crate::tools::doctor::judge::meta_log_loss(&servers);
+        let note = crate::doctor::judge::meta_log_loss(&servers);
         // Earlier versions with the fix have the health check that hangs, or delete streams that are declared again.
         let target = "upgrade to nats-server 2.14.5 or later (on 2.12, to 2.12.15 or later)";
         let names_s2 = note.map(|it| it.text.contains(" on s2. ") && format!("{it:?}").contains(target));
@@ -71,7 +71,7 @@ fn doctor_names_servers_that_delete_redeclared_streams() {
     let affected = ["2.12.14", "2.14.4"];
     for version in affected.into_iter().chain(["2.12.12", "2.12.15", "2.14.3", "2.14.5", "2.15.4"]) {
         servers[1].version = version.into();
-        let note = crate::tools::doctor::judge::redeclared_stream_loss(&servers);
+        let note = crate::doctor::judge::redeclared_stream_loss(&servers);
         let names_s2 =
             note.map(|it| it.text.contains(" on s2. ") && format!("{it:?}").contains("2.14.5 or later"));
         assert_eq!(names_s2, affected.contains(&version).then_some(true), "{version}");

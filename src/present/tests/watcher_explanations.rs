@@ -281,7 +281,7 @@ fn lost_quorum_with_write_errors_advises_a_copy() {
 /// `doctor` lists no streams, so it cannot know what a failure would cost.
 #[test]
 fn doctor_promises_no_fault_tolerance() {
-    let items = crate::tools::doctor::judge::groups(System::after(&[]).watcher.assessment().step);
+    let items = crate::doctor::judge::groups(System::after(&[]).watcher.assessment().step);
     assert_eq!(items[0].text, "default, leader s1: 3 of 3 peers online");
 }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use clap::Args;
 
 use super::values;
+use crate::forward::ForwardRules;
 use crate::shell::files::state_file::StateLocation;
 use crate::shell::forward::ForwardOptions;
 use crate::shell::nats::config::Secret;
-use crate::tools::forward::ForwardRules;
 
 /// The flags of `metawatch forward`.
 #[derive(Clone, Debug, Args)]

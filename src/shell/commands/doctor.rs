@@ -3,6 +3,9 @@
 use super::invocation::Invocation;
 use super::run::{WatcherFlags, run_options};
 use super::runtime::{block_on, stop_signal};
+use crate::doctor::permission_fix::PermissionFix;
+use crate::doctor::text::{self, Users};
+use crate::doctor::{Connection, DoctorReport, Item, Outcome, rights};
 use crate::present::report::json;
 use crate::shell::cli::{DoctorFlags, DoctorFormat};
 use crate::shell::daemon::RunOptions;
@@ -12,9 +15,6 @@ use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect;
 use crate::shell::nats::publish::Mode;
 use crate::shell::terminal::report::Out;
-use crate::tools::doctor::permission_fix::PermissionFix;
-use crate::tools::doctor::text::{self, Users};
-use crate::tools::doctor::{Connection, DoctorReport, Item, Outcome, rights};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct DoctorArgs {

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use super::invocation::Invocation;
 use super::runtime::{block_on, stop_signal};
+use crate::forward::answer::Meaning;
 use crate::shell::cli::ForwardFlags;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::forward::{self, ForwardConfig};
 use crate::shell::nats::config::{Env, Secret};
 use crate::shell::terminal::report::{self, Out};
-use crate::tools::forward::answer::Meaning;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ForwardArgs {

@@ -11,6 +11,7 @@ use crate::decide::impact;
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
 use crate::pipeline::Settings;
+use crate::present::asset_reports::ImpactList;
 use crate::present::report::style::folded;
 use crate::present::report::{json, selection};
 use crate::present::text::names;
@@ -20,7 +21,6 @@ use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::inventory::{self, Collected};
 use crate::shell::one_shot::{self, Observation, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report::{self, Out};
-use crate::tools::asset_reports::ImpactList;
 
 pub(super) const HELP: &str = "\
 Examples:

@@ -11,11 +11,11 @@ use super::runtime::block_on;
 use crate::decide::stop_gate::{GateDecision, StopRequest};
 use crate::observe::wire::version::version;
 use crate::present::report::json;
+use crate::present::stop_report::StopReport;
 use crate::shell::cli::values;
 use crate::shell::failure::Failure;
 use crate::shell::nats::stop_gate;
 use crate::shell::terminal::report::{self, Out};
-use crate::tools::stop_report::StopReport;
 
 pub(super) const HELP: &str = "\
 Examples:

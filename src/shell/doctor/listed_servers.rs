@@ -7,11 +7,11 @@ use async_nats::ServerAddr;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use crate::doctor::authentication::{self, AuthResult};
+use crate::doctor::{Connection, Item};
 use crate::shell::failure::FailureKind;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Link, Retry, connect};
-use crate::tools::doctor::authentication::{self, AuthResult};
-use crate::tools::doctor::{Connection, Item};
 
 /// Reports each configured server that is unreachable, rejects the credentials, or accepts them for the wrong
 /// account.

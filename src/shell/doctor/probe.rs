@@ -11,16 +11,16 @@ use futures_util::StreamExt;
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::stamp::Stamp;
+use crate::doctor::judge::{Reach, reached};
+use crate::doctor::rights::{Right, SHIPPED_INBOX, Tried, knows_traces, trace_only};
+use crate::doctor::user_info::{USER_INFO, UserInfo};
+use crate::doctor::{Item, Operation};
 use crate::observe::epoch::{Epoch, EpochInput, REPLY_WINDOW};
 use crate::observe::view::History;
 use crate::publish::event::Outgoing;
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{Link, LinkEvent};
 use crate::shell::nats::publish::header_map;
-use crate::tools::doctor::judge::{Reach, reached};
-use crate::tools::doctor::rights::{Right, SHIPPED_INBOX, Tried, knows_traces, trace_only};
-use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
-use crate::tools::doctor::{Item, Operation};
 
 /// The longest wait for a reply.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,8 +1,8 @@
 //! Checks whether the state file can be used.
 
 use crate::base::name::printable;
+use crate::doctor::{Item, Outcome};
 use crate::shell::files::state_file::{StateLocation, Usable, usable};
-use crate::tools::doctor::{Item, Outcome};
 
 /// Checks the state file, with a timeout in case the disk hangs.
 pub(super) async fn item(location: &StateLocation) -> Item {

@@ -4,13 +4,13 @@ use std::future::Future;
 use std::time::Duration;
 
 use super::probe::Probe;
+use crate::doctor::test_alert::TestAlert;
+use crate::doctor::{Item, Outcome};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::RunOptions;
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Retry, connect};
-use crate::tools::doctor::test_alert::TestAlert;
-use crate::tools::doctor::{Item, Outcome};
 
 /// How long the test alert fires. It must be under 10 s, after which subscribers would resolve the alert
 /// themselves, because no watcher's heartbeat lists it.

@@ -20,12 +20,12 @@ use crate::base::rules::HEARD_LATELY;
 use crate::base::stamp::parse_wall_ns;
 use crate::decide::check::source::Source;
 use crate::decide::check::{Subject, Verdict};
+use crate::input::recording::{Player, RecordedEpoch};
 use crate::observe::view::{Answer, RemarkKind, RemarkScope, label};
 use crate::observe::wire::{JetStream, REPLY_BYTES_MAX, RejectReason, Reply, Row, decode_jsz};
 use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, Status};
 use crate::shell::failure::{Failure, FailureKind};
-use crate::tools::recording::{Player, RecordedEpoch};
 
 /// The `/jsz` response of one server.
 struct Report<'a> {

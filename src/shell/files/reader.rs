@@ -20,15 +20,15 @@ use super::unpack::{self, FileContent, unreadable};
 use super::values::{ReadBuffer, VALUE_BYTES_MAX, is_of_other_endpoint, sent_at, without_accounts};
 use crate::decide::check::Verdict;
 use crate::decide::check::source::Source;
+use crate::input::recording::items::{InvalidItem, JsonObject, NO_VALUE, item_of};
+use crate::input::recording::{
+    self, BadLine, BadLines, ENTRIES_MAX, Item, Player, RecordedEpoch, RecordedEpochs, SAMPLED_EPOCHS,
+};
 use crate::observe::view::RemarkKind;
 use crate::pipeline::{Settings, Step};
 use crate::publish::event::Outgoing;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::tools::recording::items::{InvalidItem, JsonObject, NO_VALUE, item_of};
-use crate::tools::recording::{
-    self, BadLine, BadLines, ENTRIES_MAX, Item, Player, RecordedEpoch, RecordedEpochs, SAMPLED_EPOCHS,
-};
 
 /// The limit on the total size of the buffered replies.
 const HELD_BYTES_MAX: usize = 128 << 20;

@@ -16,6 +16,7 @@ use serde_json::value::RawValue;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::base::stamp::{Stamp, millis};
+use crate::input::recording::{RecordedEpoch, RecordedEvent, VERSION};
 use crate::observe::epoch::EpochData;
 use crate::shell::clock::Clock;
 use crate::shell::disk;
@@ -23,7 +24,6 @@ use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::collect::Capture;
 use crate::shell::nats::config::reason;
 use crate::shell::nats::follow_up::ReplyLog;
-use crate::tools::recording::{RecordedEpoch, RecordedEvent, VERSION};
 use destination::Destination;
 
 /// How many epochs may wait for the disk; further ones are not recorded.

@@ -21,12 +21,12 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::base::name::{base62, parser_error, printable};
+use crate::forward::SavedForward;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};
 use crate::shell::disk;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{ConnectConfig, Env, reason};
-use crate::tools::forward::SavedForward;
 
 /// The version of the file format.
 const VERSION: u32 = 1;

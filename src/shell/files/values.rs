@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use crate::base::stamp::parse_wall_ns;
-use crate::tools::recording::{Items, items};
+use crate::input::recording::{Items, items};
 
 /// The longest line or value, in bytes: a little more than the largest poll that a recording can contain.
 pub(super) const VALUE_BYTES_MAX: usize = crate::observe::epoch::BYTES_MAX + (8 << 20);

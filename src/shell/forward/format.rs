@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use crate::forward::message::Message;
+use crate::forward::template::BodyTemplate;
+use crate::forward::{ReceiverAudience, ReceiverKind};
 use crate::shell::nats::config::Secret;
-use crate::tools::forward::message::Message;
-use crate::tools::forward::template::BodyTemplate;
-use crate::tools::forward::{ReceiverAudience, ReceiverKind};
 
 #[derive(Clone)]
 pub(super) enum BodyFormat {

@@ -14,12 +14,12 @@ use url::{Host, Url};
 use super::format::BodyFormat;
 use crate::base::name::{base62, printable, shortened};
 use crate::base::stamp::Stamp;
+use crate::forward::Post;
+use crate::forward::answer::Answer;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{Env, Secret, resolve_secret};
 use crate::shell::nats::connect::{authorities, public_authorities, tls_config_builder};
 use crate::shell::text_file;
-use crate::tools::forward::Post;
-use crate::tools::forward::answer::Answer;
 
 /// How long a receiver may take to respond. After that, the post counts as not delivered.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,12 +8,12 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::base::stamp::Stamp;
+use crate::forward::{Forward, ReceiverKind, SavedForward};
 use crate::shell::clock::Clock;
 use crate::shell::disk;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::files::state_file::{StateFile, StateLocation, StateWriter};
 use crate::shell::nats::config::{ConnectConfig, Env};
-use crate::tools::forward::{Forward, ReceiverKind, SavedForward};
 
 /// The shortest pause between two saves. The first change is saved at once.
 const PAUSE_MIN: Duration = Duration::from_secs(1);

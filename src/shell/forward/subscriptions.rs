@@ -9,6 +9,9 @@ use tokio::time::{Instant, timeout};
 
 use crate::base::name::printable;
 use crate::base::rejection::Rejection;
+use crate::doctor::forwarders;
+use crate::doctor::rights::SHIPPED_INBOX;
+use crate::forward::{self, Forward};
 use crate::publish::event::heartbeat::ListDetails;
 use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::shell::clock::Clock;
@@ -17,9 +20,6 @@ use crate::shell::failure::Failure;
 use crate::shell::nats::connect::{Link, LinkEvent, Operation};
 use crate::shell::nats::listen::{handle_denied_subscription, read, subscribe, wait_until};
 use crate::shell::nats::service::history::request;
-use crate::tools::doctor::forwarders;
-use crate::tools::doctor::rights::SHIPPED_INBOX;
-use crate::tools::forward::{self, Forward};
 
 /// How long to pause reading heartbeats while waiting for a watcher's incident history. Both reveal incidents
 /// that the forwarder has missed, but only the history includes their cause and advice.

@@ -7,8 +7,8 @@ use futures_util::StreamExt;
 use tokio::time::timeout;
 
 use super::request::OpenRequest;
-use crate::tools::doctor::Operation;
-use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
+use crate::doctor::Operation;
+use crate::doctor::user_info::{USER_INFO, UserInfo};
 
 /// How long to wait for each reply. A user without permission for the request never gets one.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(700);

@@ -12,10 +12,10 @@ use super::config::ConnectConfig;
 use super::connect::Link;
 use super::failover::Failover;
 use crate::base::stamp::Stamp;
+use crate::doctor::judge::FIRST_SYSTEM_USER_HINT;
 use crate::observe::epoch::{EpochData, Plan};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
-use crate::tools::doctor::judge::FIRST_SYSTEM_USER_HINT;
 
 /// The maximum number of failovers in [`Poller::next_at_best_server`], so that flapping routes can't stall
 /// it.

@@ -11,12 +11,12 @@ use crate::base::rules::Rules;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::AlertRules;
 use crate::decide::check::CHECKS;
+use crate::input::recording::{Item, RecordedEpoch, items};
 use crate::observe::epoch::{Epoch, EpochInput};
 use crate::observe::view::Part;
 use crate::pipeline::{Pipeline, Step};
 use crate::publish::event::Outgoing;
 use crate::support::pipeline_with;
-use crate::tools::recording::{Item, RecordedEpoch, items};
 
 /// One epoch of a recording. It can be changed before it is played.
 #[derive(Clone)]
@@ -65,7 +65,7 @@ pub(crate) fn lines(text: &[u8]) -> Vec<Line> {
 
 fn line(epoch: &RecordedEpoch<'_>) -> Line {
     let bytes = |raw: &&serde_json::value::RawValue| raw.get().as_bytes().to_vec();
-    let event = |event: &crate::tools::recording::RecordedEvent<'_>| {
+    let event = |event: &crate::input::recording::RecordedEvent<'_>| {
         let at = parse_wall_ns(&event.at).expect("a time");
         (at, event.subject.to_string(), event.payload.get().as_bytes().to_vec())
     };

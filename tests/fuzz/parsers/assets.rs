@@ -8,16 +8,16 @@ use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
 use crate::decide::impact;
 use crate::decide::stop_gate::{GateRequest, Safety, StopRequest, fixture};
+use crate::forward::{Forward, ForwardRules, ReceiverKind};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{ApiReply, AssetListReply, AssetSnapshot, Gateways, TargetServer};
 use crate::observe::gate_reports::GateReport;
 use crate::observe::inventory::{Inventories, InventoryRefresh};
 use crate::observe::view::{self, History};
+use crate::present::asset_reports::ImpactList;
+use crate::present::stop_report::StopReport;
 use crate::publish::history::{HistoryQuery, IncidentLog};
 use crate::support::pipeline;
-use crate::tools::asset_reports::ImpactList;
-use crate::tools::forward::{Forward, ForwardRules, ReceiverKind};
-use crate::tools::stop_report::StopReport;
 
 fn world() -> FakeCluster {
     FakeCluster::new(3, &[("R1", &[3]), ("R2", &[2, 3]), ("R3", &[1, 2, 3]), ("R3/c", &[1, 2, 3])])

@@ -7,9 +7,9 @@ use super::*;
 use crate::decide::impact::AssetReports;
 use crate::decide::stop_gate::fixture;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
+use crate::present::stop_report::StopReport;
 use crate::publish::history::IncidentLog;
 use crate::support::{OVERFLOWING_DURATIONS, pipeline};
-use crate::tools::stop_report::StopReport;
 
 const MAX_PAYLOAD: usize = 1 << 20;
 

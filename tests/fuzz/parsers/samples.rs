@@ -6,10 +6,10 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use crate::base::stamp::Stamp;
+use crate::input::recording::{Item, Player, RecordedEpoch, items};
 use crate::pipeline::{Settings, Step};
 use crate::publish::replicated_state::ReplicatedState;
 use crate::support::{files, path, pipeline};
-use crate::tools::recording::{Item, Player, RecordedEpoch, items};
 use crate::watcher::election::{Election, WatcherIdentity};
 
 type Samples = Vec<Vec<u8>>;

@@ -4,6 +4,7 @@ use super::samples::{self, SECOND};
 use super::{Target, assets};
 use crate::base::name::{Name, PeerId, is_subject, printable, subject_token};
 use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::input::recording::{RecordingClock, items};
 use crate::observe::view::HistoryTimes;
 use crate::observe::wire::health::{decode_healthz, decode_raftz};
 use crate::observe::wire::{self, Changes, Reject, Templates, decode_jsz};
@@ -17,7 +18,6 @@ use crate::shell::files::offline;
 use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env};
 use crate::shell::nats::service::fuzz as requests;
 use crate::support::pipeline;
-use crate::tools::recording::{RecordingClock, items};
 use crate::watcher::election::PeerMessage;
 
 /// All fuzz targets.

@@ -10,8 +10,8 @@ use crate::decide::stop_gate::{
     EvidenceCollector, GateDecision, GateEvidence, GateRequest, StopRequest, WatcherResponse,
 };
 use crate::observe::asset_snapshot::{AssetSnapshot, HealthCheck, Sample, TargetServer};
+use crate::present::stop_report::StopReport;
 use crate::simulation::digest::Digest;
-use crate::tools::stop_report::StopReport;
 
 /// Runs `ok-to-stop` against the simulated system, and returns its `--format json` output.
 pub(super) fn ok_to_stop(system: &mut System, stop: &StopRequest) -> Value {

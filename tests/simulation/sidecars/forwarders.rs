@@ -8,9 +8,9 @@ use serde_json::Value;
 
 use super::node::stamp;
 use super::story::Story;
+use crate::forward::answer::Answer;
+use crate::forward::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SavedForward};
 use crate::publish::event::{Heartbeat, Outgoing};
-use crate::tools::forward::answer::Answer;
-use crate::tools::forward::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SavedForward};
 
 /// The two simulated receivers: a webhook that deduplicates by idempotency key, and PagerDuty.
 pub(super) const PAGERS: [ReceiverAudience; 2] = [ReceiverAudience::Program, ReceiverAudience::Pager];

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::observe::asset_snapshot::HealthCheck;
-use crate::tools::stop_report::StopReport;
+use crate::present::stop_report::StopReport;
 
 fn text(cluster: &FakeCluster, stop: &StopRequest) -> String {
     StopReport::new(stop, &ask(cluster, stop)).text()

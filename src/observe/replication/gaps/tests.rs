@@ -14,8 +14,8 @@ use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::inventory::{BROKEN_AFTER, InventoryRefresh};
 use crate::observe::replication::{ReplicaState, judge, recheck_detail};
 use crate::observe::view::{self, History};
+use crate::present::stop_report::StopReport;
 use crate::support::{Random, tries};
-use crate::tools::stop_report::StopReport;
 
 type Edit = fn(&mut FakeCluster);
 /// The first and the last sequence and the number of messages on s1, s2 and s3.

@@ -5,8 +5,8 @@ use std::ops::Range;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::tools::recording::items::{InvalidItem, item_of};
-use crate::tools::recording::{Item, items};
+use crate::input::recording::items::{InvalidItem, item_of};
+use crate::input::recording::{Item, items};
 
 #[derive(Default)]
 pub(super) struct Responses<'a> {

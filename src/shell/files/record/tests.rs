@@ -2,8 +2,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use super::*;
+use crate::input::recording::{Item, items};
 use crate::observe::epoch::Ended;
-use crate::tools::recording::{Item, items};
 
 fn job(raw: Capture) -> Job {
     let opened = Stamp::new(0, 1_795_380_222_300_000_000);

@@ -30,8 +30,8 @@ pub(crate) use shown::shown_path;
 
 use crate::base::duration::parse_duration;
 use crate::base::name::is_subject;
+use crate::doctor::rights::SHIPPED_INBOX;
 use crate::shell::failure::Failure;
-use crate::tools::doctor::rights::SHIPPED_INBOX;
 use auth::{AUTH_SETTINGS, AlternativeAuth};
 use cli_flags::CliContext;
 use context::ContextChoice;

@@ -7,12 +7,12 @@ use nkeys::KeyPair;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
+use crate::doctor::expiry::JwtExpiry;
+use crate::doctor::text::JwtUser;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{Auth, Secret, SecretSource, unreadable};
 use crate::shell::text_file::{in_background, read_to_string};
-use crate::tools::doctor::expiry::JwtExpiry;
-use crate::tools::doctor::text::JwtUser;
 
 /// The configured credentials. Their files are read again at every connect.
 #[derive(Clone, Debug)]

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-pub use crate::tools::doctor::Operation;
+pub use crate::doctor::Operation;
 
 use super::dial::Dialer;
 use super::servers::{Candidate, DisconnectReason, LostConnection, ServerPool};

@@ -8,8 +8,8 @@ use futures_util::StreamExt;
 use tokio::time::timeout;
 
 use super::{Link, LinkEvent, RESPONSE_TIMEOUT};
-use crate::tools::doctor::rights::SHIPPED_INBOX;
-use crate::tools::doctor::user_info::USER_INFO;
+use crate::doctor::rights::SHIPPED_INBOX;
+use crate::doctor::user_info::USER_INFO;
 
 /// Whether the server denies `_INBOX` but allows [`SHIPPED_INBOX`], the inbox prefix of our example
 /// configurations. Returns `None` on a timeout.

@@ -8,8 +8,8 @@ use super::FailoverHandle;
 use super::advertised::{self, InfoSource};
 use super::lookup::{are_several_hosts, look_up};
 use crate::base::name::printable;
+use crate::doctor::{Item, Outcome};
 use crate::observe::wire::version::sends_info_after_connect;
-use crate::tools::doctor::{Item, Outcome};
 
 /// How long servers that start at the same time as metawatch may need to form their cluster.
 const CLUSTER_FORMATION_TIME: Duration = Duration::from_secs(3);

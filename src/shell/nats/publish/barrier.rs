@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 /// The subject of the request that confirms delivery of earlier alerts. The connected server responds to it
 /// for every user in every account. Source: nats-server 2.10 to 2.15, `server/events.go`
 /// (`userDirectReqSubj`).
-pub(super) const SUBJECT: &str = crate::tools::doctor::user_info::USER_INFO;
+pub(super) const SUBJECT: &str = crate::doctor::user_info::USER_INFO;
 
 /// Whether a permission denial proves that the server has received the alert events that are awaiting
 /// confirmation.

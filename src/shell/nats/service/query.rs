@@ -12,7 +12,7 @@ use crate::decide::impact::{AssetFilter, AssetReports};
 use crate::decide::stop_gate::StopRequest;
 use crate::observe::view::ClusterView;
 use crate::observe::wire::version::version;
-use crate::tools::asset_reports::ImpactList;
+use crate::present::asset_reports::ImpactList;
 
 /// The JSON fields of a stream or consumer that are kept with `--no-asset-names`. Free-text reasons aren't
 /// among them, because they can contain names.

@@ -27,12 +27,12 @@ use crate::pipeline::Step;
 use crate::present::assessment::Assessment;
 use crate::present::report::open_alerts;
 use crate::present::report::settled::{More, Settled};
+use crate::present::stop_report::StopReport;
 use crate::shell::clock::Clock;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::request::run_blocking;
 use crate::shell::nats::{inventory, stop_gate};
-use crate::tools::stop_report::StopReport;
 
 /// The maximum number of queued `impact` and `ok-to-stop` requests.
 const WAITING_MAX: usize = 128;

@@ -26,10 +26,10 @@ use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
 use crate::observe::view::ClusterView;
 use crate::pipeline::{Pipeline, Settings, Step};
 use crate::present::assessment::Assessment;
+use crate::present::asset_reports::ImpactList;
 use crate::present::report::open_alerts;
+use crate::present::stop_report::StopReport;
 use crate::publish::event::Monitor;
-use crate::tools::asset_reports::ImpactList;
-use crate::tools::stop_report::StopReport;
 
 /// A pipeline on a fake cluster, whose inventory refreshes complete immediately.
 struct Watcher {

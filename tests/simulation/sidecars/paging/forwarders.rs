@@ -8,9 +8,9 @@ use super::network::{Connection, ConnectionChange, HostView, Message};
 use super::receivers::{Receiver, Request};
 use super::site::{Site, TICK};
 use crate::base::stamp::Stamp;
+use crate::forward::answer::Answer;
+use crate::forward::{ConnectionStatus, Forward, ForwardRules};
 use crate::simulation::digest::payload;
-use crate::tools::forward::answer::Answer;
-use crate::tools::forward::{ConnectionStatus, Forward, ForwardRules};
 
 /// The shortest time between two writes of the state file.
 const SAVES_EVERY: i64 = 1_000;

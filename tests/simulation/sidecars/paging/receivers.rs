@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::super::node::stamp;
 use crate::base::stamp::parse_wall_ns;
-use crate::tools::forward::message::Message;
-use crate::tools::forward::{Post, ReceiverAudience, ReceiverKind};
+use crate::forward::message::Message;
+use crate::forward::{Post, ReceiverAudience, ReceiverKind};
 
 pub(super) const QUIET: &str = "MetawatchQuiet";
 /// How many events PagerDuty accepts for one routing key in a minute.

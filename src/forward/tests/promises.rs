@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use super::partitions::{PAGER, with_audiences};
 use super::*;
+use crate::forward::notification::Notification;
 use crate::publish::event::heartbeat::{EntryDetails, ListDetails};
-use crate::tools::forward::notification::Notification;
 
 pub(super) fn quorum(incident: &str, seq: u64, state: State) -> AlertEvent {
     AlertEvent { check: "META_006".to_owned(), peer: None, ..event(incident, seq, state) }

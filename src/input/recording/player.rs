@@ -4,8 +4,7 @@
 //! requests, such as `HEALTHZ`, that a watcher sends to diagnose a fault.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -344,7 +343,7 @@ mod tests {
             format!(r#"{{"server":{{"name":"{name}","time":"2026-11-22T20:00:{second:02}Z"}}}}"#)
         });
         let (text, mut epochs) = (text.concat(), RecordedEpochs::default());
-        crate::tools::recording::items(text.as_bytes(), 1).flatten().for_each(|item| epochs.add(item));
+        crate::input::recording::items(text.as_bytes(), 1).flatten().for_each(|item| epochs.add(item));
         let epochs = epochs.into_vec();
         assert_eq!(epochs.iter().map(|epoch| epoch.replies.len()).collect::<Vec<_>>(), [3, 1, 2]);
         assert_eq!(interval(&epochs), Some(Duration::from_secs(5)));

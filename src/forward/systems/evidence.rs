@@ -18,21 +18,21 @@ use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::decide::check::Severity;
+use crate::forward::identity::AlertIdentity;
 use crate::publish::event::heartbeat::ActiveIncident;
 use crate::publish::event::incidents::SYSTEMS_MAX;
 use crate::publish::event::{EventGroup, Heartbeat};
-use crate::tools::forward::identity::AlertIdentity;
 
 /// A heartbeat can confirm resolutions for this many heartbeat intervals. If a partition begins right after
 /// the heartbeat, a forwarder on the other side can't have reopened a page within that time.
 const CURRENT_FOR_INTERVALS: u32 = 2;
 /// How long a resolution waits for the watcher to confirm or clear another possible fault. Only time with
 /// fresh heartbeats counts, because no verdict can arrive without them.
-pub(in crate::tools::forward) const VERDICT_WAIT: Duration = Duration::from_secs(30);
+pub(in crate::forward) const VERDICT_WAIT: Duration = Duration::from_secs(30);
 
 /// What an alert is about, whatever its severity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(in crate::tools::forward) struct AlertSubject {
+pub(in crate::forward) struct AlertSubject {
     system: Option<String>,
     /// `None` for the alert about missing heartbeats.
     group: Option<String>,
@@ -41,7 +41,7 @@ pub(in crate::tools::forward) struct AlertSubject {
 }
 
 impl AlertSubject {
-    pub(in crate::tools::forward) fn of(identity: &AlertIdentity) -> Self {
+    pub(in crate::forward) fn of(identity: &AlertIdentity) -> Self {
         let AlertIdentity { system, group, peer, check, .. } = identity.clone();
         Self { system, group, check: check.code().map(str::to_owned), peer }
     }
@@ -54,7 +54,7 @@ impl AlertSubject {
 /// What a system's latest heartbeat says about which resolutions are safe to send. Delayed heartbeats are
 /// ignored, because they may be outdated.
 #[derive(Clone, Debug, Default)]
-pub(in crate::tools::forward) struct LastHeartbeat {
+pub(in crate::forward) struct LastHeartbeat {
     /// The arrival time of the latest heartbeat or resolved event, ignoring late ones. `None` if no heartbeat
     /// has arrived since startup or `invalidate`, or if no peer responds to the watcher.
     received_at: Option<Stamp>,
@@ -80,7 +80,7 @@ enum Objection {
 
 impl LastHeartbeat {
     /// Makes all resolutions wait for the next heartbeat.
-    pub(in crate::tools::forward) fn invalidate(&mut self) {
+    pub(in crate::forward) fn invalidate(&mut self) {
         self.received_at = None;
     }
 
@@ -112,11 +112,7 @@ fn objections(heartbeat: &Heartbeat) -> impl Iterator<Item = (Objection, bool)> 
 impl Systems {
     /// Records a heartbeat that arrived on time. Returns the time since the previous heartbeat, or zero if
     /// the previous heartbeat had become stale.
-    pub(in crate::tools::forward) fn record_heartbeat(
-        &mut self,
-        heartbeat: &Heartbeat,
-        now: Stamp,
-    ) -> Duration {
+    pub(in crate::forward) fn record_heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Duration {
         let system = self.entry(&heartbeat.system);
         let sees_nothing = system.had_meta_group() && heartbeat.no_peer_responds();
         let last = system.evidence.get_or_insert_default();
@@ -138,7 +134,7 @@ impl Systems {
 
     /// Records a resolved event that arrived on time. It is newer than the last heartbeat, so that heartbeat
     /// no longer delays the resolution by listing the alert as open.
-    pub(in crate::tools::forward) fn record_resolution(&mut self, subject: &AlertSubject, now: Stamp) {
+    pub(in crate::forward) fn record_resolution(&mut self, subject: &AlertSubject, now: Stamp) {
         let last = self.get_mut(&subject.system).and_then(|system| system.evidence.as_mut());
         if let Some(last) = last.filter(|last| last.received_at.is_some()) {
             last.objections.remove(&Objection::Listed(subject.in_any_system()));
@@ -146,7 +142,7 @@ impl Systems {
         }
     }
 
-    pub(in crate::tools::forward) fn allows_resolution(&self, subject: &AlertSubject, now: Stamp) -> bool {
+    pub(in crate::forward) fn allows_resolution(&self, subject: &AlertSubject, now: Stamp) -> bool {
         let Some(last) = self.last_of(&subject.system) else { return true };
         last.current_age(now).is_some()
             && !subject.group.clone().is_some_and(|group| last.has(&Objection::NoQuorum(group)))
@@ -155,22 +151,18 @@ impl Systems {
 
     /// Whether a peer in this alert's meta group may be about to page, because it is suspected, or is silent
     /// and has no alert yet.
-    pub(in crate::tools::forward) fn expects_a_peer_alert(&self, subject: &AlertSubject) -> bool {
+    pub(in crate::forward) fn expects_a_peer_alert(&self, subject: &AlertSubject) -> bool {
         let last = self.last_of(&subject.system).zip(subject.group.as_ref());
         last.is_some_and(|(last, group)| last.groups_awaiting_a_verdict.contains(group))
     }
 
-    pub(in crate::tools::forward) fn expects_heartbeats(&self, subject: &AlertSubject) -> bool {
+    pub(in crate::forward) fn expects_heartbeats(&self, subject: &AlertSubject) -> bool {
         self.last_of(&subject.system).is_some()
     }
 
     /// Whether a heartbeat applies to `system`. If we expect no heartbeats from `system`, every heartbeat
     /// applies, because the system may now have an ID that we don't know.
-    pub(in crate::tools::forward) fn applies_to(
-        &self,
-        heartbeat: &Heartbeat,
-        system: &Option<String>,
-    ) -> bool {
+    pub(in crate::forward) fn applies_to(&self, heartbeat: &Heartbeat, system: &Option<String>) -> bool {
         heartbeat.system == *system
             || system.as_ref().is_some_and(|id| heartbeat.system_aliases.contains(id))
             || self.last_of(system).is_none()
@@ -184,7 +176,7 @@ impl Systems {
 }
 
 /// Whether a peer is suspected, or is silent and has no alert yet.
-pub(in crate::tools::forward) fn has_peer_without_verdict(heartbeat: &Heartbeat, group: &EventGroup) -> bool {
+pub(in crate::forward) fn has_peer_without_verdict(heartbeat: &Heartbeat, group: &EventGroup) -> bool {
     // Count only the alerts about peers that aren't responding. A recovered peer's alert stays open for a
     // while, and must not be mistaken for an alert about a different peer.
     let is_silent = |it: &&ActiveIncident| {
@@ -198,7 +190,7 @@ pub(in crate::tools::forward) fn has_peer_without_verdict(heartbeat: &Heartbeat,
         && (count_listed(heartbeat, group, code::META_001, State::Suspected) > 0 || silent > Some(alerted))
 }
 
-pub(in crate::tools::forward) fn count_listed(
+pub(in crate::forward) fn count_listed(
     heartbeat: &Heartbeat,
     group: &EventGroup,
     check: &str,

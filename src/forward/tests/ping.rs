@@ -1,8 +1,8 @@
 //! When the dead man's switch is pinged.
 
 use super::*;
-use crate::tools::forward::ConnectionStatus;
-use crate::tools::forward::ping::{PingSchedule, outcome};
+use crate::forward::ConnectionStatus;
+use crate::forward::ping::{PingSchedule, outcome};
 
 /// Alertmanager, a plain webhook, a chat and PagerDuty.
 const RECEIVERS: [(ReceiverKind, ReceiverAudience); 4] = [

@@ -1,8 +1,8 @@
 //! What a chat shows, and what it omits.
 
 use super::*;
-use crate::tools::forward::Notification;
-use crate::tools::forward::message::advice_text;
+use crate::forward::Notification;
+use crate::forward::message::advice_text;
 
 const WEBHOOK: usize = 0;
 const CHAT: usize = 1;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::base::rejection::Rejection;
+use crate::forward::ConnectionStatus;
 use crate::publish::event::heartbeat::ListDetails;
-use crate::tools::forward::ConnectionStatus;
 
 #[test]
 fn missing_heartbeat_alert_resolves_when_watcher_returns_with_new_system_id() {
@@ -381,8 +381,8 @@ fn alert_reopens_after_forged_resolution() {
 #[test]
 fn page_about_rejected_credentials_keeps_the_hosts_first_label() {
     use crate::base::rejection::Rejection;
-    use crate::tools::forward::notification::{HeartbeatGap, Notification};
-    use crate::tools::forward::silence_cause::{ConnectionStatus, SilenceCause};
+    use crate::forward::notification::{HeartbeatGap, Notification};
+    use crate::forward::silence_cause::{ConnectionStatus, SilenceCause};
 
     for (rejection, system) in
         Rejection::ALL.into_iter().flat_map(|it| [(it, "prod"), (it, "production-europe-west")])

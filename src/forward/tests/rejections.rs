@@ -1,7 +1,7 @@
 //! Tests of rejected posts and of queue limits.
 
 use super::*;
-use crate::tools::forward::webhook::{BYTES_MAX, LANES_MAX};
+use crate::forward::webhook::{BYTES_MAX, LANES_MAX};
 
 fn is_poison(post: &Post) -> bool {
     post.key.as_deref() == Some("a.1")
