@@ -44,9 +44,7 @@ use crate::shell::nats::poller::Poller;
 use crate::shell::nats::publish::{AlertConnection, Mode, Publisher, PublisherReport};
 use crate::shell::nats::service::{Request, Requests, Rounds, Service};
 use crate::shell::service_manager::{NotifyOptions, ServiceManager};
-use crate::watcher::daemon::{
-    Config, Daemon, Effect, Input, Level, Line, LinkNews, LossKind, Options, Output, Wake,
-};
+use crate::watcher::daemon::{Config, Daemon, Effect, Level, Line, LinkNews, LossKind, Options, Wake};
 use aux_state_files::AuxStateFiles;
 use epochs::{EpochReport, EpochTask};
 use page::{LOOP_WAIT_MAX, StatusPage};
@@ -289,7 +287,7 @@ struct Driver {
     /// The watcher's instance ID, for the log.
     instance: String,
     /// Inputs that are queued for the daemon, oldest first.
-    pending_inputs: VecDeque<Input>,
+    pending_inputs: VecDeque<Wake>,
     service_manager: ServiceManager,
     rejection: watch::Receiver<Option<Rejection>>,
 }
@@ -297,7 +295,6 @@ struct Driver {
 /// What woke the main loop.
 enum LoopEvent {
     Wake(Wake),
-    Input(Input),
     Epoch(EpochReport),
     Publication(PublisherReport),
     Request(Request),
@@ -310,7 +307,7 @@ impl Driver {
         mut shutdown: std::pin::Pin<&mut impl Future<Output = ()>>,
     ) -> Result<(), Failure> {
         let mut shutting_down = false;
-        let mut input = Some(Input::Wake(Wake::Time));
+        let mut input = Some(Wake::Time);
         loop {
             if let Some(input) = input.take().or_else(|| self.pending_inputs.pop_front())
                 && self.process(input)
@@ -330,7 +327,7 @@ impl Driver {
                 }
                 () = sleep_until(until) => LoopEvent::Wake(Wake::Time),
                 () = std::future::ready(()), if !self.pending_inputs.is_empty() => continue,
-                Ok(()) = self.rejection.changed() => LoopEvent::Input(Input::CredentialsRejected(*self.rejection.borrow())),
+                Ok(()) = self.rejection.changed() => LoopEvent::Wake(Wake::CredentialsRejected(*self.rejection.borrow())),
                 report = self.epochs.recv() => LoopEvent::Epoch(report.ok_or_else(|| task_failure("polls the servers"))?),
                 report = self.publications.recv() => {
                     LoopEvent::Publication(report.ok_or_else(|| task_failure("publishes alerts"))?)
@@ -338,40 +335,38 @@ impl Driver {
                 Some(saved) = self.saves.recv() => LoopEvent::Wake(Wake::Saved(saved)),
                 wake = self.peers.next() => LoopEvent::Wake(wake),
                 answered = self.follow_ups.answered() => LoopEvent::Wake(Wake::Answered(Box::new(answered))),
-                input = self.inventory.next() => LoopEvent::Input(input.ok_or_else(|| task_failure("lists the streams"))?),
-                Some(saved) = self.aux_state_files.saved() => LoopEvent::Input(saved),
+                input = self.inventory.next() => LoopEvent::Wake(input.ok_or_else(|| task_failure("lists the streams"))?),
+                Some(saved) = self.aux_state_files.saved() => LoopEvent::Wake(saved),
                 request = self.requests.next() => LoopEvent::Request(request),
                 Some(()) = self.rounds.epoch_wanted() => LoopEvent::Wake(Wake::CheckWanted),
-                Some(report) = self.gate_reports.next() => LoopEvent::Input(Input::GateReported(report)),
+                Some(report) = self.gate_reports.next() => LoopEvent::Wake(Wake::GateReported(report)),
             };
             self.update_service();
             input = match next {
-                LoopEvent::Wake(wake) => Some(Input::Wake(wake)),
-                LoopEvent::Input(input) => Some(input),
+                LoopEvent::Wake(wake) => Some(wake),
                 LoopEvent::Epoch(report) => {
                     self.handle_epoch_report(report);
                     None
                 }
-                LoopEvent::Publication(report) => self.handle_publisher_report(report).map(Input::Wake),
+                LoopEvent::Publication(report) => self.handle_publisher_report(report),
                 LoopEvent::Request(request) => {
                     let look_up = |query: &_, limit, now| self.daemon.history(query, limit, now);
                     let Some(request) = self.requests.serve_history(request, look_up) else { continue };
                     let last = self.daemon.current(self.clock.now());
                     let alerts = self.daemon.pipeline().alert_table();
                     let waits = self.requests.receive(request, last, self.daemon.epochs(), alerts);
-                    waits.then_some(Input::Wake(Wake::CheckWanted))
+                    waits.then_some(Wake::CheckWanted)
                 }
             };
         }
     }
 
-    /// Passes an input to the daemon and carries out the outputs. Returns whether the daemon has stopped.
-    fn process(&mut self, input: Input) -> bool {
-        let ended =
-            if let Input::Wake(Wake::EpochEnded(end)) = &input { Some(end.gathered.number) } else { None };
+    /// Passes an input to the daemon and carries out its effects. Returns whether the daemon has stopped.
+    fn process(&mut self, input: Wake) -> bool {
+        let ended = if let Wake::EpochEnded(end) = &input { Some(end.gathered.number) } else { None };
         let role = self.daemon.role();
         let epoch = ended.map_or_else(Span::none, |number| tracing::debug_span!("epoch", number)).entered();
-        let outputs = self.daemon.process(input, self.clock.now());
+        let effects = self.daemon.process(input, self.clock.now());
         let election = match self.daemon.role() {
             same if same == role => Span::none(),
             role => tracing::debug_span!("election", ?role, instance = self.instance),
@@ -390,16 +385,8 @@ impl Driver {
         let (roster, client) = (&self.peers.roster, self.clients.first());
         self.page.show(&self.daemon, roster, news, client, self.clock.now());
         let mut over = false;
-        for output in outputs {
-            match output {
-                Output::Effect(effect) => over |= self.carry_out(effect),
-                Output::RefreshAssets(refresh) => self.inventory.refresh(*refresh),
-                Output::CheckHealth(round) => self.inventory.check_health(round),
-                Output::ServeInventories(inventories) => self.inventory.serve(inventories),
-                Output::SaveAuxState(aux_state, content) => {
-                    self.pending_inputs.extend(self.aux_state_files.save(aux_state, content))
-                }
-            }
+        for effect in effects {
+            over |= self.carry_out(effect);
         }
         drop((election, epoch));
         over
@@ -426,9 +413,15 @@ impl Driver {
             Effect::SubscribeToAllPeers(all) => self.peers.receive_all(all),
             Effect::Deliver(order) => {
                 let failed = self.publisher.order_with(order, self.daemon.list_details());
-                self.pending_inputs.extend(failed.map(Wake::Delivery).map(Input::Wake));
+                self.pending_inputs.extend(failed.map(Wake::Delivery));
             }
             Effect::Ask(follow_up) => self.follow_ups.ask(follow_up),
+            Effect::RefreshAssets(refresh) => self.inventory.refresh(*refresh),
+            Effect::CheckHealth(round) => self.inventory.check_health(round),
+            Effect::ServeInventories(inventories) => self.inventory.serve(inventories),
+            Effect::SaveAuxState(aux_state, content) => {
+                self.pending_inputs.extend(self.aux_state_files.save(aux_state, content))
+            }
             Effect::Announce(event) => announce(&event),
             Effect::Log(line) => log(&line),
             Effect::Stop => return true,
@@ -437,7 +430,7 @@ impl Driver {
     }
 
     fn wake_next(&mut self, wake: Wake) {
-        self.pending_inputs.push_back(Input::Wake(wake));
+        self.pending_inputs.push_back(wake);
     }
 
     fn handle_epoch_report(&mut self, report: EpochReport) {
@@ -450,7 +443,7 @@ impl Driver {
             EpochReport::Ended { mut end, news, lost } => {
                 end.news = self.handle_connection_events(&news);
                 self.wake_next(Wake::Lost(self.lost(lost)));
-                self.pending_inputs.push_back(Input::MalformedRequests(self.requests.malformed()));
+                self.pending_inputs.push_back(Wake::MalformedRequests(self.requests.malformed()));
                 self.wake_next(Wake::EpochEnded(end));
             }
         }

@@ -45,10 +45,8 @@ pub(crate) use aux_state::AuxStateContents;
 use aux_state::AuxStateWrites;
 use coordinator::Coordinator;
 pub use dispatch::{Dispatcher, Mode};
-pub use effect::{
-    AlertLink, DeliveryReport, Effect, EpochEnd, Level, Line, LinkNews, Order, Published, Stored, Wake,
-};
-pub(crate) use effect::{Input, Output};
+pub use effect::{AlertLink, DeliveryReport, EpochEnd, Level, Line, LinkNews, Order, Published, Stored};
+pub(crate) use effect::{Effect, Wake};
 use listing::ListedSummaries;
 use loss_counters::LossCounters;
 pub use loss_counters::LossKind;
@@ -295,24 +293,16 @@ impl Daemon {
         self.coordinator.to_be_saved()
     }
 
-    /// Takes an input and returns the outputs to carry out, in this order.
-    pub(crate) fn process(&mut self, input: Input, now: Stamp) -> Vec<Output> {
+    /// Takes an input and returns the effects to carry out, in this order.
+    pub(crate) fn process(&mut self, wake: Wake, now: Stamp) -> Vec<Effect> {
         let mut effects = Vec::new();
-        match input {
-            Input::Wake(wake) => self.handle_wake(wake, now, &mut effects),
-            Input::AssetsRefreshed(result) => self.handle_refresh(*result, now),
-            Input::HealthChecked(answers) => self.handle_health_checks(answers, now),
-            Input::GateReported(report) => self.pipeline.gate_reports.record(report, now),
-            Input::CredentialsRejected(rejection) => self.rejection = rejection,
-            Input::MalformedRequests(total) => self.loss_counters.malformed_requests = total,
-            Input::AuxStateSaved(aux_state, result) => self.aux_state_saved(aux_state, result, now),
-        }
+        self.handle_wake(wake, now, &mut effects);
         self.advance(now, &mut effects);
-        let mut outputs = Vec::new();
-        self.advance_inventory(now, &mut outputs);
-        self.save_aux_states(now, &mut outputs);
-        outputs.extend(effects.into_iter().chain(self.lines.drain(..).map(Effect::Log)).map(Output::Effect));
-        outputs
+        let mut all = Vec::new();
+        self.advance_inventory(now, &mut all);
+        self.save_aux_states(now, &mut all);
+        all.extend(effects.into_iter().chain(self.lines.drain(..).map(Effect::Log)));
+        all
     }
 
     /// When to call the daemon again if nothing else happens.
@@ -358,6 +348,12 @@ impl Daemon {
             Wake::Lost(totals) => {
                 totals.into_iter().for_each(|(kind, total)| self.loss_counters.raise(kind, total));
             }
+            Wake::AssetsRefreshed(result) => self.handle_refresh(*result, now),
+            Wake::HealthChecked(answers) => self.handle_health_checks(answers, now),
+            Wake::GateReported(report) => self.pipeline.gate_reports.record(report, now),
+            Wake::CredentialsRejected(rejection) => self.rejection = rejection,
+            Wake::MalformedRequests(total) => self.loss_counters.malformed_requests = total,
+            Wake::AuxStateSaved(aux_state, result) => self.aux_state_saved(aux_state, result, now),
             Wake::Shutdown => {
                 if !matches!(self.phase, Phase::ShuttingDown(_)) {
                     self.phase = Phase::ShuttingDown(now.plus(SHUTDOWN_MAX));

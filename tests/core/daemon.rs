@@ -15,8 +15,8 @@ use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::StateVersion;
 use crate::publish::system::SystemId;
 use crate::watcher::daemon::{
-    AlertLink, AuxStateContents, Config, Daemon, DeliveryReport, Effect, EpochEnd, Input, Level, Line, Mode,
-    Options, Order, Output, Published, Wake,
+    AlertLink, AuxStateContents, Config, Daemon, DeliveryReport, Effect, EpochEnd, Level, Line, Mode,
+    Options, Order, Published, Wake,
 };
 use crate::watcher::election::{Chunk, MESSAGE_VERSION, PeerMessage, Role};
 
@@ -49,7 +49,7 @@ struct Harness {
     stopped: Option<i64>,
     /// A log of every `Effect` that the daemon has returned, with its time. `Effect::Log` is omitted.
     trace: String,
-    /// The largest number of events that one call of `Daemon::handle` has produced.
+    /// The largest number of events that one call of `Daemon::process` has produced.
     most_at_once: usize,
 }
 
@@ -81,11 +81,6 @@ fn start(options: Options, now: Stamp) -> Daemon {
     Daemon::start(config, None, AuxStateContents::new(), now)
 }
 
-fn handle(daemon: &mut Daemon, wake: Wake, now: Stamp) -> Vec<Effect> {
-    let effect = |output| if let Output::Effect(effect) = output { Some(effect) } else { None };
-    daemon.process(Input::Wake(wake), now).into_iter().filter_map(effect).collect()
-}
-
 /// Describes an effect without any human-readable text, which may change between releases.
 fn outline(effect: &Effect) -> Option<String> {
     Some(match effect {
@@ -99,7 +94,11 @@ fn outline(effect: &Effect) -> Option<String> {
         Effect::Deliver(order) => format!("{order:?}"),
         Effect::Ask(follow_up) => format!("ask {}", follow_up.questions.len()),
         Effect::Announce(event) => format!("announce {} {:?} {:?}", event.id, event.state, event.severity),
-        Effect::Log(_) => return None,
+        Effect::Log(_)
+        | Effect::RefreshAssets(_)
+        | Effect::CheckHealth(_)
+        | Effect::ServeInventories(_)
+        | Effect::SaveAuxState(..) => return None,
         Effect::Stop => "stop".to_owned(),
     })
 }
@@ -154,7 +153,7 @@ impl Harness {
     }
 
     fn wake(&mut self, wake: Wake) {
-        let effects = handle(&mut self.daemon, wake, stamp(self.now));
+        let effects = self.daemon.process(wake, stamp(self.now));
         let decided = effects.iter().filter(|effect| matches!(effect, Effect::Announce(_))).count();
         self.most_at_once = self.most_at_once.max(decided);
         self.wake_at = self.daemon.next_wake(stamp(self.now));
@@ -174,7 +173,10 @@ impl Harness {
                 self.last_message = Some(*message.clone());
                 self.wake(Wake::Peers(vec![*message]));
             }
-            Effect::SubscribeToAllPeers(_) => {}
+            Effect::SubscribeToAllPeers(_) | Effect::SaveAuxState(..) => {}
+            Effect::RefreshAssets(_) | Effect::CheckHealth(_) | Effect::ServeInventories(_) => {
+                panic!("the inventory is off")
+            }
             Effect::SendToPeers(messages) if self.replicates => {
                 self.wake(Wake::SentToPeers(true));
                 self.wake(Wake::Peers(messages));
@@ -487,7 +489,7 @@ fn thousands_of_offline_peers_all_reported() {
     assert!(harness.longest_heartbeat_gap() <= 1_000);
     let last = &harness.heartbeats.last().expect("a heartbeat").1;
     assert_eq!((last.undelivered, last.overflow), (0, 0));
-    // Building events dominates the run time of `Daemon::handle`, so limiting the events per call limits how
+    // Building events dominates the run time of `Daemon::process`, so limiting the events per call limits how
     // long a call blocks.
     assert!((1..=256).contains(&harness.most_at_once), "{} events in one call", harness.most_at_once);
 }
@@ -505,8 +507,7 @@ fn system_name_mismatch_logged_once() {
             serde_json::to_string(&version).expect("JSON")
         );
         let chunk = Some(Chunk { version, index: 0, count: 1, text });
-        let effects =
-            handle(&mut daemon, Wake::Peers(vec![PeerMessage { chunk, ..other.clone() }]), stamp(3_010));
+        let effects = daemon.process(Wake::Peers(vec![PeerMessage { chunk, ..other.clone() }]), stamp(3_010));
         let mut warnings = Vec::new();
         for effect in effects {
             if let Effect::Log(Line { level: Level::Warn, text, .. }) = effect {

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::forward::Post;
 use crate::publish::event::Outgoing;
-use crate::watcher::daemon::{Daemon, Effect, Order, Output};
+use crate::watcher::daemon::{Daemon, Effect, Order};
 
 static FILE: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::var_os("DIGESTS").map(PathBuf::from));
 
@@ -45,7 +45,7 @@ impl Digest {
     }
 
     /// Adds everything that a watcher publishes, saves, logs or sends to the other watchers.
-    pub(crate) fn add_outputs(&mut self, now: i64, daemon: &Daemon, outputs: &[Output]) {
+    pub(crate) fn add_outputs(&mut self, now: i64, daemon: &Daemon, outputs: &[Effect]) {
         outputs.iter().for_each(|output| self.add(|| json!([now, message(daemon, output)])));
     }
 }
@@ -68,31 +68,29 @@ fn event(outgoing: &Outgoing) -> Value {
     json!([outgoing.subject, outgoing.sent_headers().collect::<Vec<_>>(), payload(&outgoing.document())])
 }
 
-fn message(daemon: &Daemon, output: &Output) -> Value {
+fn message(daemon: &Daemon, output: &Effect) -> Value {
     match output {
-        Output::Effect(Effect::Save(state)) => payload(state),
-        Output::SaveAuxState(_, content) => payload(content),
-        Output::Effect(Effect::SendLatestToPeers(message)) => payload(message),
-        Output::Effect(Effect::SendToPeers(messages)) => payload(messages),
-        Output::Effect(Effect::Deliver(Order::Publish { batch, .. })) => {
+        Effect::Save(state) => payload(state),
+        Effect::SaveAuxState(_, content) => payload(content),
+        Effect::SendLatestToPeers(message) => payload(message),
+        Effect::SendToPeers(messages) => payload(messages),
+        Effect::Deliver(Order::Publish { batch, .. }) => {
             batch.iter().map(|dispatched| event(&dispatched.outgoing)).collect()
         }
-        Output::Effect(Effect::Deliver(Order::Store { event: stored, .. })) => event(&stored.outgoing),
-        Output::Effect(Effect::Deliver(Order::Heartbeat(heartbeat))) => {
+        Effect::Deliver(Order::Store { event: stored, .. }) => event(&stored.outgoing),
+        Effect::Deliver(Order::Heartbeat(heartbeat)) => {
             payload(&daemon.list_details().document(heartbeat).unwrap())
         }
-        Output::Effect(Effect::Log(line)) => json!(line.text),
+        Effect::Log(line) => json!(line.text),
         // For the rest, only the time and the order count.
-        Output::Effect(
-            Effect::OpenEpoch(_)
-            | Effect::SubscribeToAllPeers(_)
-            | Effect::Deliver(Order::Confirm { .. })
-            | Effect::Ask(_)
-            | Effect::Announce(_)
-            | Effect::Stop,
-        )
-        | Output::RefreshAssets(_)
-        | Output::CheckHealth(_)
-        | Output::ServeInventories(_) => Value::Null,
+        Effect::OpenEpoch(_)
+        | Effect::SubscribeToAllPeers(_)
+        | Effect::Deliver(Order::Confirm { .. })
+        | Effect::Ask(_)
+        | Effect::Announce(_)
+        | Effect::Stop
+        | Effect::RefreshAssets(_)
+        | Effect::CheckHealth(_)
+        | Effect::ServeInventories(_) => Value::Null,
     }
 }

@@ -25,7 +25,7 @@ use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::support::Random;
 use crate::watcher::daemon::{
-    AuxState, Config, Daemon, Effect, EpochEnd, Input, Level, LinkNews, Mode, Options, Output, Wake,
+    AuxState, Config, Daemon, Effect, EpochEnd, Level, LinkNews, Mode, Options, Wake,
 };
 use crate::watcher::election::PeerMessage;
 
@@ -80,7 +80,7 @@ struct Schedule {
     gets_killed: bool,
     now: i64,
     /// The pending inputs, ordered by due time and then by insertion.
-    queue: BTreeMap<(i64, u64), Input>,
+    queue: BTreeMap<(i64, u64), Wake>,
     queued: u64,
     /// The servers that are down.
     down: BTreeSet<usize>,
@@ -158,12 +158,8 @@ impl Schedule {
     }
 
     fn later(&mut self, after: i64, wake: Wake) {
-        self.input_later(after, Input::Wake(wake));
-    }
-
-    fn input_later(&mut self, after: i64, input: Input) {
         self.queued += 1;
-        self.queue.insert((self.now + after, self.queued), input);
+        self.queue.insert((self.now + after, self.queued), wake);
     }
 
     fn within(&mut self, limit: i64) -> i64 {
@@ -171,13 +167,9 @@ impl Schedule {
     }
 
     fn wake(&mut self, wake: Wake) {
-        self.process(Input::Wake(wake));
-    }
-
-    fn process(&mut self, input: Input) {
-        let outputs = self.daemon.process(input, stamp(self.now));
+        let outputs = self.daemon.process(wake, stamp(self.now));
         self.digest.add_outputs(self.now, &self.daemon, &outputs);
-        let opens = outputs.iter().any(|output| matches!(output, Output::Effect(Effect::OpenEpoch(_))));
+        let opens = outputs.iter().any(|output| matches!(output, Effect::OpenEpoch(_)));
         let due = self.open_epoch.is_none() && self.now - self.opened >= INTERVAL && !self.leaving;
         assert!(
             !due || opens,
@@ -186,19 +178,8 @@ impl Schedule {
             self.now,
             self.daemon.role()
         );
-        for output in outputs {
-            match output {
-                Output::Effect(effect) => self.carry_out(effect),
-                Output::SaveAuxState(aux_state, _) => {
-                    self.input_later(
-                        (self.hangs_until - self.now).max(10),
-                        Input::AuxStateSaved(aux_state, Ok(())),
-                    );
-                }
-                Output::RefreshAssets(_) | Output::CheckHealth(_) | Output::ServeInventories(_) => {
-                    panic!("the inventory is off")
-                }
-            }
+        for effect in outputs {
+            self.carry_out(effect);
         }
         assert!(self.daemon.outbox().iter().count() <= 10_000);
     }
@@ -233,6 +214,12 @@ impl Schedule {
                 }
             }
             Effect::Deliver(order) => self.deliver(order),
+            Effect::SaveAuxState(aux_state, _) => {
+                self.later((self.hangs_until - self.now).max(10), Wake::AuxStateSaved(aux_state, Ok(())));
+            }
+            Effect::RefreshAssets(_) | Effect::CheckHealth(_) | Effect::ServeInventories(_) => {
+                panic!("the inventory is off")
+            }
             Effect::Announce(event) => self.decided.push(*event),
             Effect::Log(line) => self.lines.push((line.level, line.text)),
             Effect::Stop => {
@@ -377,7 +364,7 @@ impl Schedule {
             } else if first.is_some_and(|due| due <= self.now)
                 && let Some((_, input)) = self.queue.pop_first()
             {
-                self.process(input);
+                self.wake(input);
             } else if ends.is_some_and(|ends| ends <= self.now)
                 && let Some(open_epoch) = self.open_epoch.take()
             {

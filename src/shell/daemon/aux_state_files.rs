@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 
 use crate::shell::files::state_file::{Persistent, StateFile, StateWriter};
-use crate::watcher::daemon::{AuxState, AuxStateContents, Input};
+use crate::watcher::daemon::{AuxState, AuxStateContents, Wake};
 
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
@@ -25,7 +25,7 @@ impl Persistent for Content {
 /// The threads that save the stream inventory, the incident history and the record of server restarts.
 pub(super) struct AuxStateFiles {
     writers: BTreeMap<AuxState, StateWriter<Content>>,
-    results: mpsc::Receiver<Input>,
+    results: mpsc::Receiver<Wake>,
 }
 
 impl AuxStateFiles {
@@ -39,7 +39,7 @@ impl AuxStateFiles {
             let (file, held) = state?.open_companion(aux_state.name())?;
             let report = report.clone();
             let writer =
-                file.into_writer(move |saved| drop(report.try_send(Input::AuxStateSaved(aux_state, saved))));
+                file.into_writer(move |saved| drop(report.try_send(Wake::AuxStateSaved(aux_state, saved))));
             let writer =
                 writer.inspect_err(|why| tracing::warn!("cannot save the {}: {why}", aux_state.name()));
             Some(((aux_state, writer.ok()?), (aux_state, held.map(|Content(content)| content))))
@@ -50,13 +50,13 @@ impl AuxStateFiles {
 
     /// Starts a background write and returns `None`. If the write can't be started, returns the failure as an
     /// input for the daemon.
-    pub(super) fn save(&self, aux_state: AuxState, content: Arc<RawValue>) -> Option<Input> {
+    pub(super) fn save(&self, aux_state: AuxState, content: Arc<RawValue>) -> Option<Wake> {
         let started = self.writers.get(&aux_state).is_some_and(|writer| writer.save(Content(content)));
-        (!started).then(|| Input::AuxStateSaved(aux_state, Err("the writer thread has stopped".to_owned())))
+        (!started).then(|| Wake::AuxStateSaved(aux_state, Err("the writer thread has stopped".to_owned())))
     }
 
     /// Waits for the next write to finish, and returns its result. Returns `None` if there are no files.
-    pub(super) async fn saved(&mut self) -> Option<Input> {
+    pub(super) async fn saved(&mut self) -> Option<Wake> {
         self.results.recv().await
     }
 }

@@ -27,7 +27,7 @@ use crate::observe::replication;
 use crate::observe::view::{ClusterView, GroupView};
 use crate::pipeline::Step;
 use crate::shell::clock::Clock;
-use crate::watcher::daemon::Input;
+use crate::watcher::daemon::Wake;
 
 /// The pauses before a command rechecks streams and consumers that look broken. They give a newly created
 /// stream time to get its replicas and a leader.
@@ -248,10 +248,10 @@ impl InventoryTasks {
 
     /// Waits for the next inventory refresh or round of health checks to finish, and returns its result.
     /// Cancel safe.
-    pub(crate) async fn next(&mut self) -> Option<Input> {
+    pub(crate) async fn next(&mut self) -> Option<Wake> {
         tokio::select! {
-            refreshed = self.results.recv() => refreshed.map(Box::new).map(Input::AssetsRefreshed),
-            responses = self.health_responses.recv() => responses.map(Input::HealthChecked),
+            refreshed = self.results.recv() => refreshed.map(Box::new).map(Wake::AssetsRefreshed),
+            responses = self.health_responses.recv() => responses.map(Wake::HealthChecked),
         }
     }
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use super::{AuxState, Daemon, Line, Output, Phase, SHUTDOWN_MAX};
+use super::{AuxState, Daemon, Effect, Line, Phase, SHUTDOWN_MAX};
 use crate::base::name::parser_error;
 use crate::base::stamp::Stamp;
 use crate::watcher::election::AUX_STATE_BYTES_MAX;
@@ -92,13 +92,13 @@ impl Daemon {
         read.ok()
     }
 
-    pub(super) fn save_aux_states(&mut self, now: Stamp, outputs: &mut Vec<Output>) {
+    pub(super) fn save_aux_states(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
         for (aux_state, write) in
             self.aux_state_writes.iter_mut().filter(|(_, write)| write.may_start(self.phase, now))
         {
             if let Some(content) = self.coordinator.aux_states().take_unsaved(*aux_state) {
                 write.is_running = true;
-                outputs.push(Output::SaveAuxState(*aux_state, content));
+                effects.push(Effect::SaveAuxState(*aux_state, content));
             }
         }
     }

@@ -1,5 +1,5 @@
 //! The inputs and outputs of a watcher's state machine (the *daemon*). The *shell* is the I/O layer that
-//! performs the outputs and reports their results as inputs. An *epoch* is one poll of all servers.
+//! carries out each [`Effect`] and reports its result as a [`Wake`]. An *epoch* is one poll of all servers.
 
 use std::sync::Arc;
 
@@ -20,43 +20,9 @@ use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::watcher::election::{AuxState, PeerMessage};
 
-/// Everything that can change the daemon. Add new inputs here, because a new variant of [`Wake`] would break
-/// the public API.
-#[derive(Debug)]
-pub(crate) enum Input {
-    Wake(Wake),
-    AssetsRefreshed(Box<RefreshResult>),
-    HealthChecked(HealthResponses),
-    GateReported(GateReport),
-    /// The total number of malformed service requests since startup.
-    MalformedRequests(u64),
-    /// Which servers now reject the credentials of the polling connection.
-    CredentialsRejected(Option<Rejection>),
-    /// The result of writing the file of the inventory, incident history or restart records.
-    AuxStateSaved(AuxState, Result<(), String>),
-}
-
-/// Everything that the daemon can request. Add new outputs here, because a new variant of [`Effect`] would
-/// break the public API.
-#[derive(Debug)]
-pub(crate) enum Output {
-    Effect(Effect),
-    /// List a group's streams and consumers. This is not requested again until [`Input::AssetsRefreshed`]
-    /// reports the result.
-    RefreshAssets(Box<InventoryRefresh>),
-    /// Send health checks to the servers. No more are requested until [`Input::HealthChecked`] reports the
-    /// responses.
-    CheckHealth(HealthRound),
-    /// Serve these inventories of streams and consumers to CLI commands that request them.
-    ServeInventories(Inventories),
-    /// Replace the file of the inventory, incident history or restart records. That file is not written again
-    /// until [`Input::AuxStateSaved`] reports the result.
-    SaveAuxState(AuxState, Arc<RawValue>),
-}
-
 /// Something that wakes the daemon.
-#[derive(Clone, Debug)]
-pub enum Wake {
+#[derive(Debug)]
+pub(crate) enum Wake {
     /// Time has passed.
     Time,
     /// The epoch has ended.
@@ -86,6 +52,18 @@ pub enum Wake {
     SentToPeers(bool),
     /// How many messages and other items the I/O layer has dropped since startup, by kind.
     Lost(Vec<(LossKind, u64)>),
+    /// The servers have listed their streams and consumers, or have failed to.
+    AssetsRefreshed(Box<RefreshResult>),
+    /// The responses to a round of health checks.
+    HealthChecked(HealthResponses),
+    /// A result that `ok-to-stop --any` has reported.
+    GateReported(GateReport),
+    /// The total number of malformed service requests since startup.
+    MalformedRequests(u64),
+    /// Which servers now reject the credentials of the polling connection.
+    CredentialsRejected(Option<Rejection>),
+    /// The result of writing the file of the inventory, incident history or restart records.
+    AuxStateSaved(AuxState, Result<(), String>),
     /// The watcher should stop.
     Shutdown,
 }
@@ -192,8 +170,8 @@ pub enum Stored {
 
 /// I/O that the daemon asks its caller to perform. The daemon never waits: any result comes back later as a
 /// [`Wake`].
-#[derive(Clone, Debug)]
-pub enum Effect {
+#[derive(Debug)]
+pub(crate) enum Effect {
     /// Run an epoch. [`Wake::EpochEnded`] reports its end.
     OpenEpoch(Plan),
     /// Replace the content of the state file. [`Wake::Saved`] reports the result.
@@ -211,6 +189,17 @@ pub enum Effect {
     /// Send follow-up requests, which ask the servers about an alert's cause. [`Wake::Answered`] reports the
     /// responses.
     Ask(FollowUp),
+    /// List a group's streams and consumers. This is not requested again until [`Wake::AssetsRefreshed`]
+    /// reports the result.
+    RefreshAssets(Box<InventoryRefresh>),
+    /// Send health checks to the servers. No more are requested until [`Wake::HealthChecked`] reports the
+    /// responses.
+    CheckHealth(HealthRound),
+    /// Serve these inventories of streams and consumers to CLI commands that request them.
+    ServeInventories(Inventories),
+    /// Replace the file of the inventory, incident history or restart records. That file is not written again
+    /// until [`Wake::AuxStateSaved`] reports the result.
+    SaveAuxState(AuxState, Arc<RawValue>),
     /// Log a new event.
     Announce(Box<AlertEvent>),
     /// Write a line to the log.

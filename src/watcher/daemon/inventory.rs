@@ -1,17 +1,17 @@
 //! Maintains the inventory of streams and consumers. The active watcher refreshes it, and every watcher keeps
 //! a copy.
 
-use super::{AuxState, Daemon, EPOCHS_APART_MIN, Line, Output};
+use super::{AuxState, Daemon, EPOCHS_APART_MIN, Effect, Line};
 use crate::base::stamp::Stamp;
 use crate::decide::impact::{HealthResponses, HealthRound};
 use crate::observe::inventory::{Inventories, InventoryRefresh, RefreshResult};
 
 impl Daemon {
-    pub(super) fn advance_inventory(&mut self, now: Stamp, outputs: &mut Vec<Output>) {
+    pub(super) fn advance_inventory(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
         if self.pipeline.keeper().options.every.is_some() {
-            outputs.extend(self.exchange_inventories(now).map(Output::ServeInventories));
-            outputs.extend(self.due_refresh(now).map(Box::new).map(Output::RefreshAssets));
-            outputs.extend(self.due_health_round(now).map(Output::CheckHealth));
+            effects.extend(self.exchange_inventories(now).map(Effect::ServeInventories));
+            effects.extend(self.due_refresh(now).map(Box::new).map(Effect::RefreshAssets));
+            effects.extend(self.due_health_round(now).map(Effect::CheckHealth));
         }
     }
 

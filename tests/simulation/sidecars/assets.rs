@@ -7,7 +7,7 @@ use super::story::Story;
 use crate::base::name::PeerId;
 use crate::observe::asset_snapshot::{AssetListReply, TargetServer};
 use crate::observe::inventory::InventoryRefresh;
-use crate::watcher::daemon::Input;
+use crate::watcher::daemon::Wake;
 
 pub(super) struct Stream {
     pub(super) created: i64,
@@ -51,6 +51,6 @@ impl Story {
                 if node.blind { Err("no connection".to_owned()) } else { self.list_assets(target) },
             );
         }
-        self.process(who, Input::AssetsRefreshed(Box::new(refresh.finish(&snapshot, &snapshot))));
+        self.wake(who, Wake::AssetsRefreshed(Box::new(refresh.finish(&snapshot, &snapshot))));
     }
 }

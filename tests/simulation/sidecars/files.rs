@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use super::node::Pending;
 use super::story::Story;
-use crate::watcher::daemon::{AuxState, AuxStateContents, Input};
+use crate::watcher::daemon::{AuxState, AuxStateContents, Wake};
 
 #[derive(Clone)]
 pub(super) struct AuxStateFiles {
@@ -51,7 +51,7 @@ impl Story {
             files.contents.insert(aux_state, Some(content));
             Ok(())
         };
-        self.process(who, Input::AuxStateSaved(aux_state, result));
+        self.wake(who, Wake::AuxStateSaved(aux_state, result));
     }
 
     /// Makes the auxiliary state writes of one watcher fail or hang for some seconds.

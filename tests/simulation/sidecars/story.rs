@@ -18,7 +18,7 @@ use crate::simulation::digest::Digest;
 use crate::simulation::model::{Group, PeerRow, ReplyMode, World, server};
 use crate::support::Random;
 use crate::watcher::daemon::{
-    AlertLink, DeliveryReport, Effect, EpochEnd, Input, Mode, Order, Output, Published, Stored, Wake,
+    AlertLink, DeliveryReport, Effect, EpochEnd, Mode, Order, Published, Stored, Wake,
 };
 use crate::watcher::election::{Audience, PeerMessage};
 
@@ -274,9 +274,8 @@ impl Story {
 
     /// Floods a watcher with election messages of an unknown protocol version, and with check requests.
     pub(super) fn flood(&mut self, who: usize) {
-        let strange = Wake::OtherVersion("stranger".into());
         for _ in 0..64 {
-            self.schedule(who, 0, Pending::Wake(strange.clone()));
+            self.schedule(who, 0, Pending::Wake(Wake::OtherVersion("stranger".into())));
         }
         for _ in 0..20 {
             self.schedule(who, 0, Pending::Wake(Wake::CheckWanted));
@@ -293,31 +292,16 @@ impl Story {
     }
 
     pub(super) fn wake(&mut self, who: usize, wake: Wake) {
-        self.process(who, Input::Wake(wake));
-    }
-
-    pub(super) fn process(&mut self, who: usize, input: Input) {
         let node = &mut self.nodes[who];
         if !node.is_responsive() {
             return;
         }
         let now = stamp(self.now, node.skew);
-        let outputs = node.daemon.process(input, now);
+        let outputs = node.daemon.process(wake, now);
         self.digest.add_outputs(self.now, &node.daemon, &outputs);
         node.wake_at = node.daemon.next_wake(now);
-        for output in outputs {
-            match output {
-                Output::Effect(effect) => self.carry_out(who, effect, now),
-                Output::SaveAuxState(aux_state, content) => {
-                    self.start_aux_state_write(who, aux_state, content)
-                }
-                Output::RefreshAssets(refresh) => {
-                    let after = self.delays.below(800) as i64;
-                    self.schedule(who, after, Pending::RefreshAssets(refresh));
-                }
-                Output::CheckHealth(_) => self.schedule(who, 1, Pending::CheckHealth),
-                Output::ServeInventories(_) => {}
-            }
+        for effect in outputs {
+            self.carry_out(who, effect, now);
         }
     }
 
@@ -347,6 +331,13 @@ impl Story {
             Effect::Deliver(Order::Store { event, generation }) => {
                 self.schedule(who, after, Pending::Store(event, generation))
             }
+            Effect::SaveAuxState(aux_state, content) => self.start_aux_state_write(who, aux_state, content),
+            Effect::RefreshAssets(refresh) => {
+                let after = self.delays.below(800) as i64;
+                self.schedule(who, after, Pending::RefreshAssets(refresh));
+            }
+            Effect::CheckHealth(_) => self.schedule(who, 1, Pending::CheckHealth),
+            Effect::ServeInventories(_) => {}
             Effect::Announce(event) => {
                 self.announced.insert(event.id.clone());
             }
@@ -395,7 +386,7 @@ impl Story {
                 return self.end_aux_state_write(who, aux_state, content);
             }
             Pending::RefreshAssets(refresh) => return self.refresh_assets(who, *refresh),
-            Pending::CheckHealth => return self.process(who, Input::HealthChecked(Ok(Default::default()))),
+            Pending::CheckHealth => return self.wake(who, Wake::HealthChecked(Ok(Default::default()))),
             Pending::Announcement(subject, payload) => {
                 node.announcements.push((now, subject, payload));
                 Wake::Urgent

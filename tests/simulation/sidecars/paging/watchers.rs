@@ -14,7 +14,7 @@ use crate::pipeline::FollowUp;
 use crate::publish::event::Heartbeat;
 use crate::publish::event::heartbeat::ListDetails;
 use crate::simulation::virtual_system::replies::Replies;
-use crate::watcher::daemon::{AlertLink, DeliveryReport, EpochEnd, Input, LinkNews, Wake};
+use crate::watcher::daemon::{AlertLink, DeliveryReport, EpochEnd, LinkNews, Wake};
 use crate::watcher::election::PeerMessage;
 
 /// The time that a watcher needs to fail over: one epoch to notice the problem, and a search for a server
@@ -324,8 +324,7 @@ impl Site {
             });
             snapshot.add(target, reply);
         }
-        self.story
-            .process(host, Input::AssetsRefreshed(Box::new(refresh.clone().finish(&snapshot, &snapshot))));
+        self.story.wake(host, Wake::AssetsRefreshed(Box::new(refresh.clone().finish(&snapshot, &snapshot))));
     }
 
     fn run_follow_up(&mut self, host: usize, follow_up: FollowUp) {
