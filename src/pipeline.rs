@@ -28,7 +28,7 @@ use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::LastGateReports;
 use crate::observe::inventory::{Doubt, Inventories, is_too_large};
 use crate::observe::view::{
-    self, AlertedGroup, ClusterView, History, HistoryTimes, RemarkKind, RemarkScope, Remarks, SavedHistory,
+    self, AlertedGroup, ClusterView, History, HistoryTimes, RemarkKind, RemarkScope, SavedHistory,
 };
 use crate::observe::wire::has_raftz;
 use crate::publish::event::{self, EventContext, Heartbeat, Monitor, Outgoing};
@@ -103,7 +103,7 @@ impl Pipeline {
             // A standby forgets a removed peer without resolving its alert, so track such peers again.
             self.history.remember(alerted_groups(self.alert_table.active()), now);
         }
-        let (view, remarks) = view::merge_with_remarks(gathered, &mut self.history, rules);
+        let view = view::merge(gathered, &mut self.history, rules);
         self.keeper.forget(self.history.newly_replaced());
         self.alert_table.mark_replaced(self.history.newly_replaced());
         for group in view.groups.iter().filter(|_| !self.standby) {
@@ -139,7 +139,6 @@ impl Pipeline {
             events,
             heartbeat,
             next_in,
-            remarks,
             assets: self.assets().clone(),
             explanations,
             system_name: self.system.name().map(str::to_owned),
@@ -657,8 +656,6 @@ pub struct Step {
     pub heartbeat: Heartbeat,
     /// When the next epoch should open, counted from the opening of this one.
     pub next_in: Duration,
-    /// The poll's warnings and notes, each with the part of the system that it concerns.
-    pub(crate) remarks: Remarks,
     /// The impact on streams and consumers.
     pub(crate) assets: AssetReports,
     /// For CLI commands: the causes and advice that were adopted from a running watcher.
@@ -686,16 +683,14 @@ impl Step {
             let Some(group) = self.view.group(key).filter(|group| group.led) else { continue };
             if inventory.doubt(group, now_ns) == Some(Doubt::Orphans) {
                 let text = describe_doubt(Doubt::Orphans, group);
-                self.remarks.add(RemarkKind::Warning, RemarkScope::Group(key.clone()), text);
-                self.remarks.list_in(&mut self.view);
+                self.view.remarks.add(RemarkKind::Warning, RemarkScope::Group(key.clone()), text);
             }
         }
     }
 
     /// Adds a warning or note about the whole system.
     pub(crate) fn remark(&mut self, kind: RemarkKind, text: String) {
-        self.remarks.add(kind, RemarkScope::System, text);
-        self.remarks.list_in(&mut self.view);
+        self.view.remarks.add(kind, RemarkScope::System, text);
     }
 
     /// Replaces the causes in this poll's findings with those of a running watcher's matching alerts.

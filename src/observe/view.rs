@@ -15,7 +15,6 @@ mod changes;
 mod contact;
 mod group;
 mod grouping;
-mod healthy;
 mod history;
 mod inconsistencies;
 mod leader;
@@ -46,7 +45,6 @@ use inconsistencies::Inconsistencies;
 
 pub use ages::HistoryTimes;
 pub use contact::TermLength;
-pub use healthy::healthy_group;
 pub use history::{AlertedGroup, History, SavedHistory, read_leniently};
 pub(crate) use history::{SavedRuns, is_possible_size};
 pub use load::{Growth, Load, Restart, Run};
@@ -70,16 +68,6 @@ const NAMED_MAX: usize = 32;
 
 /// Merges what an epoch gathered with what is remembered from earlier epochs.
 pub fn merge(epoch: &EpochData, history: &mut History, rules: &Rules) -> ClusterView {
-    merge_with_remarks(epoch, history, rules).0
-}
-
-/// Like [`merge`], but also returns all warnings and notes, each with the server, group or domain that it is
-/// about.
-pub(crate) fn merge_with_remarks(
-    epoch: &EpochData,
-    history: &mut History,
-    rules: &Rules,
-) -> (ClusterView, Remarks) {
     let epoch = &*history.follow_domains(epoch);
     let mut remarks = Remarks::default();
     inconsistencies::conflicts(epoch, &mut remarks);
@@ -97,21 +85,18 @@ pub(crate) fn merge_with_remarks(
         remarks.add(RemarkKind::Caveat, RemarkScope::Group(key.clone()), text);
     }
     let (servers, smallest_run) = servers(epoch);
-    let mut view = ClusterView {
+    let view = ClusterView {
         epoch: facts(epoch, history),
         answering_groups: groups.iter().filter(|group| group.answering > 0).count(),
         groups,
         superseded,
         servers,
         smallest_run,
-        inconsistent: Vec::new(),
-        warnings: Vec::new(),
-        notes: Vec::new(),
+        remarks,
     };
-    remarks.list_in(&mut view);
     history.stores.update(&view);
     history.track_total_outages(&view);
-    (view, remarks)
+    view
 }
 
 /// Returns the timing and the response statistics of an epoch.

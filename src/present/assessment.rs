@@ -108,7 +108,7 @@ impl<'a> Assessment<'a> {
             view.group(group).is_some() || heartbeat.active.iter().any(|open| open.group == group.as_str())
         });
         let alerted: BTreeSet<&Name> = incidents.iter().map(|alert| &alert.identity.group).collect();
-        let warned = step.remarks.warned(view);
+        let warned = view.warned_groups();
         let groups = check::by_group(view, findings).map(|(group, found)| {
             // If the leader's peer list is incomplete, a peer that is missing from it may be offline.
             let is_listed = group.authority.as_ref().is_some_and(|authority| authority.complete);
@@ -129,8 +129,10 @@ impl<'a> Assessment<'a> {
             }
         });
         let mut groups: Vec<GroupAssessment<'a>> = groups.collect();
-        let status =
-            baseline_status(!view.warnings.is_empty(), view.epoch.ended_normally() && !groups.is_empty());
+        let status = baseline_status(
+            view.warnings().next().is_some(),
+            view.epoch.ended_normally() && !groups.is_empty(),
+        );
         let mut status = groups.iter().map(|group| group.status).fold(status, Ord::max);
         // An open alert affects the status even if its peer or group is missing from this epoch.
         for alert in &incidents {

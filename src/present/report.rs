@@ -115,8 +115,12 @@ impl CheckReport {
             unknown: assessment.unknown.iter().cloned().chain(last_known_state).collect(),
             findings,
             groups: assessment.groups.iter().map(GroupNumbers::new).collect(),
-            warnings: view.warnings.clone(),
-            notes: [note_without_a_group(view).as_slice(), &view.notes, &numbers].concat(),
+            warnings: view.warnings().cloned().collect(),
+            notes: note_without_a_group(view)
+                .into_iter()
+                .chain(view.notes().cloned())
+                .chain(numbers)
+                .collect(),
             checks: Vec::new(),
             epoch: Some(step.heartbeat.epoch.clone()),
             epochs,

@@ -300,10 +300,10 @@ fn epoch_summary(view: &ClusterView, report: &CheckReport, style: Style, short: 
     if more > 0 {
         text.push_str(&format!("unreadable: {more} more\n"));
     }
-    for note in &view.notes {
+    for note in view.notes() {
         text.push_str(&format!("note: {}\n", printable(&short.apply(note))));
     }
-    for contradiction in &view.inconsistent {
+    for contradiction in view.inconsistent() {
         text.push_str(&format!("inconsistent: {}\n", printable(contradiction)));
     }
     text

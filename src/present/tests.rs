@@ -81,7 +81,7 @@ fn every_output_format_shows_unavailable_streams() {
 fn group_flag_keeps_own_and_system_wide_notes() {
     let (pipeline, mut result) = outage(Duration::ZERO);
     for (group, says) in [("default", "meta group other"), ("other", "s1 of meta group default")] {
-        result.remarks.add(RemarkKind::Note, RemarkScope::Group(Name::new(group)), says.to_owned());
+        result.view.remarks.add(RemarkKind::Note, RemarkScope::Group(Name::new(group)), says.to_owned());
     }
     result.remark(RemarkKind::Caveat, "about everything".to_owned());
     let chosen = ChosenGroups::new(&["default".to_owned()]);

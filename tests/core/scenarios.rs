@@ -52,7 +52,7 @@ fn server_advisories_are_noted_without_alerting() {
     let (rules, life) = settings(&script);
     let (step, _) = play(&script, &mut pipeline_with(rules, life), 1, Stamp::new(0, BEGIN_NS));
     assert_eq!(
-        step.view.notes,
+        step.view.notes().collect::<Vec<_>>(),
         [
             "s1 reports that an operator lowered the quorum of its meta group (rescue)",
             "s2 reports that its storage is full, so it could not store stream FILL",

@@ -51,7 +51,7 @@ struct Remark {
     text: String,
 }
 
-/// All warnings and notes of an epoch. They are kept in full, and only the view's lists are truncated, so
+/// All warnings and notes of an epoch. They are kept in full, and are truncated only when they are listed, so
 /// that filtering by group later still finds that group's remarks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Remarks(Vec<Remark>);
@@ -61,27 +61,48 @@ impl Remarks {
         self.0.push(Remark { kind, scope, text });
     }
 
-    /// Fills in the view's `warnings`, `inconsistent` and `notes`.
-    pub(crate) fn list_in(&self, view: &mut ClusterView) {
-        let all = |kind| self.0.iter().filter(move |it| it.kind == kind).map(|it| it.text.clone());
-        view.warnings = all(RemarkKind::Warning).take(LISTED_MAX).collect();
-        view.inconsistent =
-            all(RemarkKind::Warning).chain(all(RemarkKind::Contradiction)).take(LISTED_MAX).collect();
-        view.notes = all(RemarkKind::Note).take(LISTED_MAX).chain(all(RemarkKind::Caveat)).collect();
+    fn of_kind(&self, kind: RemarkKind) -> impl Iterator<Item = &String> {
+        self.0.iter().filter(move |remark| remark.kind == kind).map(|remark| &remark.text)
+    }
+}
+
+impl ClusterView {
+    /// Returns the contradictions between replies that a person should look at, although there is no evidence
+    /// against any peer.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = &String> {
+        self.remarks.of_kind(RemarkKind::Warning).take(LISTED_MAX)
+    }
+
+    /// Returns all contradictions between the replies. Nothing is concluded from the contradictory parts.
+    pub(crate) fn inconsistent(&self) -> impl Iterator<Item = &String> {
+        let others = self.remarks.of_kind(RemarkKind::Contradiction);
+        self.remarks.of_kind(RemarkKind::Warning).chain(others).take(LISTED_MAX)
+    }
+
+    /// Returns what is worth knowing but is not a fault yet, such as a peer that stays behind.
+    pub(crate) fn notes(&self) -> impl Iterator<Item = &String> {
+        let caveats = self.remarks.of_kind(RemarkKind::Caveat);
+        self.remarks.of_kind(RemarkKind::Note).take(LISTED_MAX).chain(caveats)
+    }
+
+    /// Returns the texts to display with the verdicts: first the contradictions between replies, then the
+    /// notes.
+    pub(crate) fn remarks(&self) -> impl Iterator<Item = &String> {
+        self.inconsistent().chain(self.notes())
     }
 
     /// Returns the keys of the groups that have a warning about themselves or about one of their peers.
-    pub(crate) fn warned<'a>(&'a self, view: &'a ClusterView) -> BTreeSet<&'a Name> {
-        let index = GroupIndex::new(view);
-        let warnings = self.0.iter().filter(|remark| remark.kind == RemarkKind::Warning);
+    pub(crate) fn warned_groups(&self) -> BTreeSet<&Name> {
+        let index = GroupIndex::new(&self.groups);
+        let warnings = self.remarks.0.iter().filter(|remark| remark.kind == RemarkKind::Warning);
         warnings.flat_map(|warning| index.groups_of(&warning.scope)).collect()
     }
 
     /// Drops the warnings and notes that concern only groups for which `is_selected` is false. One that
     /// concerns no group is kept, because it would otherwise never be shown.
-    pub(crate) fn select(&mut self, view: &ClusterView, is_selected: impl Fn(&Name) -> bool) {
-        let index = GroupIndex::new(view);
-        self.0.retain(|Remark { scope, .. }| {
+    pub(crate) fn select_remarks(&mut self, is_selected: impl Fn(&Name) -> bool) {
+        let index = GroupIndex::new(&self.groups);
+        self.remarks.0.retain(|Remark { scope, .. }| {
             let mut groups = index.groups_of(scope);
             if let (true, RemarkScope::Domain(domain) | RemarkScope::Server { domain, .. }) =
                 (groups.is_empty(), scope)
@@ -102,8 +123,8 @@ struct GroupIndex<'a> {
 }
 
 impl<'a> GroupIndex<'a> {
-    fn new(view: &'a ClusterView) -> Self {
-        Self { groups: &view.groups, by_domain: OnceCell::new(), by_run: OnceCell::new() }
+    fn new(groups: &'a [GroupView]) -> Self {
+        Self { groups, by_domain: OnceCell::new(), by_run: OnceCell::new() }
     }
 
     /// Returns the keys of the groups in `scope`. For a server, these are the groups in which it is a peer.

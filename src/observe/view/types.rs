@@ -33,14 +33,8 @@ pub struct ClusterView {
     pub servers: Vec<ServerView>,
     /// The smallest ID among the responding servers. An unnamed system derives its ID from it.
     pub smallest_run: Option<Name>,
-    /// Descriptions of the contradictions between the replies. Nothing is concluded from the contradictory
-    /// parts.
-    pub inconsistent: Vec<String>,
-    /// The contradictions between replies that a person should look at, although there is no evidence against
-    /// any peer.
-    pub warnings: Vec<String>,
-    /// What is worth knowing but is not a fault yet, such as a peer that stays behind.
-    pub notes: Vec<String>,
+    /// The warnings and notes.
+    pub(crate) remarks: super::Remarks,
 }
 
 impl ClusterView {
@@ -55,12 +49,6 @@ impl ClusterView {
             group.peers.iter().filter(|peer| peer.name.is_some()).map(PeerView::label).collect()
         };
         ShortNames::of_groups(self.groups.iter().map(names))
-    }
-
-    /// Returns the texts to display with the verdicts: first the contradictions between replies, then the
-    /// notes.
-    pub fn remarks(&self) -> impl Iterator<Item = &String> {
-        self.inconsistent.iter().chain(&self.notes)
     }
 }
 

@@ -50,8 +50,9 @@ pub(super) fn reasons(view: &ClusterView, findings: &[Finding]) -> Vec<String> {
     if view.epoch.informative {
         let rejects = view.epoch.rejects.iter().take(QUOTED_MAX);
         reasons.extend(rejects.map(|(_, detail)| format!("a reply cannot be read ({detail})")));
-        let contradictions =
-            view.inconsistent.iter().filter(|contradiction| !view.warnings.contains(*contradiction));
+        let contradictions = view
+            .inconsistent()
+            .filter(|contradiction| view.warnings().all(|warning| warning != *contradiction));
         let contradictions = contradictions.take(QUOTED_MAX);
         reasons.extend(contradictions.map(|contradiction| format!("inconsistent: {contradiction}")));
     }

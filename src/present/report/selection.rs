@@ -83,8 +83,7 @@ impl ChosenGroups {
 
     /// Removes all groups that are not selected, and the findings and remarks about them.
     fn select(&self, step: &mut Step) {
-        step.remarks.select(&step.view, |key| self.contains(key.as_str()));
-        step.remarks.list_in(&mut step.view);
+        step.view.select_remarks(|key| self.contains(key.as_str()));
         retain(step, |key| self.contains(key));
     }
 }

@@ -47,7 +47,7 @@ impl Settled {
         let verdicts = || step.findings.iter().map(|finding| finding.verdict);
         let settled = |verdict| matches!(verdict, Verdict::Clear | Verdict::Gone | Verdict::Fault);
         // Without any finding there is no evidence: no server has reported a meta group.
-        if verdicts().next().is_some() && verdicts().all(settled) && step.view.warnings.is_empty() {
+        if verdicts().next().is_some() && verdicts().all(settled) && step.view.warnings().next().is_none() {
             return More::No;
         }
         let elapsed = closed.since(*self.began.get_or_insert(opened));

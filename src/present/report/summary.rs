@@ -80,7 +80,7 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport], alerts: &[&O
         }
         (None, Status::Warning | Status::Critical) => match incidents.first() {
             Some(alert) => reasons::last_known_state(alert),
-            None => step.view.warnings.first()?.clone(),
+            None => step.view.warnings().next()?.clone(),
         },
     };
     let lost = FindingReport::lost_quorums(findings);

@@ -250,7 +250,7 @@ impl Heartbeat {
             waiting: 0,
             shortened: 0,
             overflow: table.overflow(),
-            warnings: view.warnings.len() as u64,
+            warnings: view.warnings().count() as u64,
             unreplicated: 0,
             lost: BTreeMap::new(),
             unsaved: false,

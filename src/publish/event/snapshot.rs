@@ -162,7 +162,7 @@ impl Snapshot {
                     jetstream: part(server.part),
                 })
                 .collect(),
-            inconsistent: view.inconsistent.clone(),
+            inconsistent: view.inconsistent().cloned().collect(),
         }
     }
 }

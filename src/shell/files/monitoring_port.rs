@@ -230,24 +230,23 @@ impl LatestResponses {
         (heartbeat.epoch.expected, heartbeat.epoch.missing) = (heartbeat.epoch.heard, Vec::new());
         let limits = "this is only the leader's view at one moment, so it doesn't show the other servers' load or \
                       routes, or whether they respond";
-        step.remarks.add(RemarkKind::Caveat, RemarkScope::System, limits.to_owned());
+        step.view.remarks.add(RemarkKind::Caveat, RemarkScope::System, limits.to_owned());
         if !unheard.is_empty() {
             let caveat = format!(
                 "the leader has not heard from {} since the last election. That is normal just after an election, but \
                  means an outage if it is still so 10 seconds later",
                 join_some(unheard)
             );
-            step.remarks.add(RemarkKind::Caveat, RemarkScope::System, caveat);
+            step.view.remarks.add(RemarkKind::Caveat, RemarkScope::System, caveat);
         }
         if self.has_unordered_views {
             let caveat = "the input shows a meta group more than once and no timestamps show which state is the \
                           latest, so only the worst occurrence was evaluated";
-            step.remarks.add(RemarkKind::Caveat, RemarkScope::System, caveat.to_owned());
+            step.view.remarks.add(RemarkKind::Caveat, RemarkScope::System, caveat.to_owned());
         }
         for (domain, dissenters) in &self.dissenters {
             let warning = format!("the file also contains the /jsz of {dissenters}");
-            step.remarks.add(RemarkKind::Warning, RemarkScope::Domain(domain.clone()), warning);
+            step.view.remarks.add(RemarkKind::Warning, RemarkScope::Domain(domain.clone()), warning);
         }
-        step.remarks.list_in(&mut step.view);
     }
 }
