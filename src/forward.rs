@@ -81,9 +81,8 @@ use std::time::Duration;
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::State;
-use crate::publish::event::heartbeat::ListDetails;
 use crate::publish::event::incidents::{Incidents, Missed, Novelty};
-use crate::publish::event::{AlertEvent, Details, Heartbeat};
+use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::watcher::daemon::Line;
 use answer::Answer;
 use audience::Relevance;
@@ -266,7 +265,7 @@ impl Forward {
         // Ignore that event if the incident is open: a watcher that is partitioned again may publish it while
         // the peer is offline for everyone else.
         let is_open = self.incidents.state_of(&event.incident).is_some_and(|state| state != State::Resolved);
-        if is_open && Details::of_payload(raw.as_bytes()).recovered_at.is_some() {
+        if is_open && event.recovered_at.is_some() {
             return Vec::new();
         }
         let mut lines = self.deduplicate(event, raw, self.arrival_of(event, now), now);
@@ -310,25 +309,15 @@ impl Forward {
 
     /// Handles a received heartbeat.
     pub fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
-        self.heartbeat_with_details(heartbeat, &ListDetails::default(), now)
-    }
-
-    /// Handles a received heartbeat. `details` holds the JSON fields that the public `Heartbeat` type omits.
-    pub(crate) fn heartbeat_with_details(
-        &mut self,
-        heartbeat: &Heartbeat,
-        details: &ListDetails,
-        now: Stamp,
-    ) -> Vec<Line> {
         self.deaf = false;
         let saved = |it: &Self| {
             (it.incidents.expected(), it.systems.get(&heartbeat.system).map(SystemState::had_meta_group))
         };
         let before = saved(self);
-        let lines = if self.handle_if_blind(heartbeat, details.credentials_rejected, now) {
+        let lines = if self.handle_if_blind(heartbeat, heartbeat.credentials_rejected, now) {
             Vec::new()
         } else {
-            self.apply_heartbeat(heartbeat, details, now)
+            self.apply_heartbeat(heartbeat, now)
         };
         self.revision += u64::from(saved(self) != before);
         self.forget_evidence(now);
@@ -337,7 +326,7 @@ impl Forward {
 
     /// Updates the open alerts from a heartbeat. Heartbeats from a watcher that has lost sight of all peers
     /// go to `handle_if_blind` instead.
-    fn apply_heartbeat(&mut self, heartbeat: &Heartbeat, details: &ListDetails, now: Stamp) -> Vec<Line> {
+    fn apply_heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
         let learned = self.incidents.heartbeat(heartbeat, now.since(self.started));
         let mut answering = heartbeat.groups.iter().filter_map(|group| group.answering.zip(group.size));
         if answering.any(|(answering, size)| answering < size) {
@@ -354,7 +343,7 @@ impl Forward {
         // arrive under the old ID, so stop waiting for it.
         self.forget_evidence(now);
         for Missed { incident, before } in learned.missed {
-            let notification = Notification::of_incident(&incident, heartbeat, details, now);
+            let notification = Notification::of_incident(&incident, heartbeat, now);
             // The notification's ID is built from the incident's `seq`. Heartbeats can resolve and reopen an
             // incident without changing `seq`, so make the ID unique, or receivers may drop the post as a
             // duplicate.
@@ -366,7 +355,7 @@ impl Forward {
         if !self.incidents.is_late(system, &monitor.instance, timestamp, now.since(self.started)) {
             let watched = self.systems.record_heartbeat(heartbeat, now);
             self.count_wait(heartbeat, watched, now);
-            lines.extend(self.reconcile(heartbeat, details, now));
+            lines.extend(self.reconcile(heartbeat, now));
         }
         lines
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod code;
 pub(crate) mod duration;
+pub(crate) mod extended;
 pub(crate) mod log;
 pub mod name;
 pub mod rare;

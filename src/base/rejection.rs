@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// Whether all servers or only some reject our credentials. This applies only if no server accepts them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Rejection {
+#[non_exhaustive]
+pub enum Rejection {
     /// Every server that is expected to respond rejects the credentials.
     #[serde(rename = "by_all")]
     ByAll,

@@ -5,8 +5,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
 /// Reads an optional field. A value that this version does not understand counts as absent.
-pub(crate) fn if_known<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+pub(crate) fn if_known<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
     field: D,
-) -> Result<Option<T>, D::Error> {
-    serde_json::Value::deserialize(field).map(|value| T::deserialize(value).ok())
+) -> Result<T, D::Error> {
+    serde_json::Value::deserialize(field).map(|value| T::deserialize(value).unwrap_or_default())
 }

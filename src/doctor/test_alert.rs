@@ -8,7 +8,7 @@ use crate::decide::advice::Advice;
 use crate::decide::alert::{Reason, State};
 use crate::decide::check::Severity;
 use crate::pipeline::Settings;
-use crate::publish::event::{AlertEvent, Details, EVENT_TYPE, EventEpoch, EventGroup, Outgoing};
+use crate::publish::event::{AlertEvent, EVENT_TYPE, EventEpoch, EventGroup, Outgoing};
 
 /// The check code of the test alert. It has the same form as the real codes, because Alertmanager routes
 /// match on that form.
@@ -44,7 +44,7 @@ impl TestAlert<'_> {
     }
 
     fn with_copy(&self, event: AlertEvent) -> Vec<Outgoing> {
-        let outgoing = Outgoing::new(event.subject(&self.settings.prefix, "_"), event, Details::default());
+        let outgoing = Outgoing::new(event.subject(&self.settings.prefix, "_"), event);
         let copy = outgoing.critical_copy();
         [outgoing].into_iter().chain(copy).collect()
     }
@@ -102,6 +102,17 @@ impl TestAlert<'_> {
             },
             system: self.system.clone(),
             monitor,
+            description: None,
+            explain: None,
+            rule: None,
+            impact: None,
+            local_impact: None,
+            possible_impact: None,
+            quorum_incident: None,
+            catch_up: None,
+            recovered_at: None,
+            well_since: None,
+            kept_running: false,
         }
     }
 }

@@ -16,9 +16,9 @@ use crate::base::name::{printable, shortened};
 use crate::base::stamp::{Stamp, human_duration, parse_wall_ns};
 use crate::decide::alert::{Reason, State};
 use crate::decide::check::{self, CauseKind, Severity};
-use crate::publish::event::heartbeat::{ActiveIncident, EntryDetails, ListDetails};
+use crate::publish::event::heartbeat::ActiveIncident;
 use crate::publish::event::summary_parts::{HEADLINE_MAX, SummaryParts, clipped};
-use crate::publish::event::{AlertEvent, Details, Heartbeat};
+use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::publish::system::looks_generated;
 
 const TEXT_MAX: usize = 8 << 10;
@@ -152,10 +152,9 @@ impl Notification {
         if !advice.is_empty() {
             annotations.insert("description".into(), shortened(&advice.join("\n"), TEXT_MAX));
         }
-        let details = Details::of_payload(raw.as_bytes());
         let identity =
             AlertIdentity::new(&event.check, event.severity, &event.group.name, peer, system.as_deref())
-                .folded_into(details.quorum_incident.as_deref())
+                .folded_into(event.quorum_incident.as_deref())
                 .after_flaps(event.flaps);
         Self {
             seq: event.seq,
@@ -163,7 +162,7 @@ impl Notification {
             has_gap: false,
             written_ns: now.wall_ns(),
             has_own_key: false,
-            is_catch_up: details.recovered_at.is_some(),
+            is_catch_up: event.recovered_at.is_some(),
             is_reminder: event.reason == Reason::Reminder,
             is_known_down: event
                 .cause
@@ -183,12 +182,7 @@ impl Notification {
 
     /// Creates the notification for an incident known only from heartbeats: it is older than this process, or
     /// its event was missed.
-    pub(super) fn of_incident(
-        incident: &ActiveIncident,
-        heartbeat: &Heartbeat,
-        details: &ListDetails,
-        now: Stamp,
-    ) -> Self {
+    pub(super) fn of_incident(incident: &ActiveIncident, heartbeat: &Heartbeat, now: Stamp) -> Self {
         let system = heartbeat.system.clone();
         // An open incident uses the ID of its last event, so that receivers can deduplicate it if another
         // forwarder posted that event.
@@ -212,15 +206,15 @@ impl Notification {
             ..SummaryParts::default()
         }
         .line();
-        let listed = details.entries.get(&incident.incident).filter(|_| incident.state != State::Resolved);
+        let listed = Some(incident).filter(|_| incident.state != State::Resolved);
         let summary = listed.and_then(|listed| listed.summary.clone()).unwrap_or(summary);
-        let quorum_incident = lost_quorum(incident, heartbeat, details);
+        let quorum_incident = lost_quorum(incident, heartbeat);
         let document = IncidentDocument {
             kind: INCIDENT_TYPE,
             id: &id,
             timestamp: &heartbeat.timestamp,
             summary: &summary,
-            incident,
+            incident: &incident.without_page(),
             quorum_incident,
             system: system.as_deref(),
         };
@@ -402,18 +396,12 @@ fn with_field(body: &Arc<str>, name: &str, value: &str) -> Arc<str> {
 
 /// If an alert in the heartbeat is only a symptom of a lost quorum, returns the incident ID of that lost
 /// quorum.
-pub(super) fn lost_quorum<'a>(
-    incident: &ActiveIncident,
-    heartbeat: &'a Heartbeat,
-    details: &'a ListDetails,
-) -> Option<&'a str> {
-    if let Some(entry) =
-        details.entries.get(&incident.incident).filter(|entry| **entry != EntryDetails::default())
-    {
-        return entry.quorum_incident.as_deref();
+pub(super) fn lost_quorum<'a>(incident: &'a ActiveIncident, heartbeat: &'a Heartbeat) -> Option<&'a str> {
+    if incident.summary.is_some() || incident.quorum_incident.is_some() || incident.flaps.is_some() {
+        return incident.quorum_incident.as_deref();
     }
-    // Watchers before 0.4.0 send no `quorum_incident`, so every offline peer counts as part of its group's
-    // lost quorum.
+    // A heartbeat has none of those fields for a warning, for a resolved alert, or if it was truncated. Every
+    // such offline peer counts as part of its group's lost quorum.
     let is_it = |other: &&ActiveIncident| {
         other.check == code::META_006 && other.group == incident.group && other.state == State::Firing
     };

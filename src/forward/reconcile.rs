@@ -11,16 +11,11 @@ use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::publish::event::Heartbeat;
-use crate::publish::event::heartbeat::{ActiveIncident, ListDetails};
+use crate::publish::event::heartbeat::ActiveIncident;
 use crate::watcher::daemon::Line;
 
 impl Forward {
-    pub(super) fn reconcile(
-        &mut self,
-        heartbeat: &Heartbeat,
-        details: &ListDetails,
-        now: Stamp,
-    ) -> Vec<Line> {
+    pub(super) fn reconcile(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
         for receiver in &mut self.receivers {
             if let ReceiverBacklog::States(posted) = &mut receiver.backlog {
                 posted.last_heartbeat_at = Some(now);
@@ -28,11 +23,11 @@ impl Forward {
         }
         let mut lines = Vec::new();
         for listed in &heartbeat.active {
-            let notification = || Notification::of_incident(listed, heartbeat, details, now);
+            let notification = || Notification::of_incident(listed, heartbeat, now);
             if self.has_expired(listed) {
                 lines.extend(self.upsert_alert(notification(), now));
             }
-            if self.has_outlasted_quorum(listed, lost_quorum(listed, heartbeat, details).is_some()) {
+            if self.has_outlasted_quorum(listed, lost_quorum(listed, heartbeat).is_some()) {
                 // The alert now pages by itself. Give it a unique ID, because a webhook may have received the
                 // original ID while the alert was only a symptom of a lost quorum, and would drop the page as
                 // a duplicate.
@@ -102,8 +97,7 @@ impl Forward {
                     self.deferred_resolutions.contains_key(&incident) || self.held.contains_key(&incident);
                 if (known.state == State::Resolved || is_no_page) && !is_waiting {
                     let ended = ActiveIncident { state: State::Resolved, ..known.clone() };
-                    let resolution =
-                        Notification::of_incident(&ended, heartbeat, &ListDetails::default(), now);
+                    let resolution = Notification::of_incident(&ended, heartbeat, now);
                     self.receivers[number].enqueue(&resolution.with_unique_id(now), now);
                     self.revision += 1;
                 }

@@ -12,10 +12,10 @@ use super::report::exposition::{Exposition, Format};
 use super::report::prometheus;
 use super::status::numbers::Numbers;
 use super::status::{SystemStatus, WatcherStatus, metrics};
+use crate::base::extended::Extended;
 use crate::base::rejection::Rejection;
 use crate::decide::alert::AlertTable;
 use crate::decide::check::{self, Severity};
-use crate::publish::event::Extended;
 use crate::publish::history::HistoryReply;
 
 /// The data behind the status page, `/status.json`, `/events` and `/metrics`.

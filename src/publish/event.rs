@@ -5,7 +5,6 @@
 
 mod assets;
 mod build;
-pub(super) mod details;
 mod explain;
 pub mod heartbeat;
 pub mod incidents;
@@ -20,20 +19,21 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::base::if_known;
 use crate::base::name::{printable, subject_token};
 use crate::decide::advice::{Advice, shell_quoted};
 use crate::decide::alert::{Reason, State};
 use crate::decide::check::{Cause, Grounds, Measure, Severity};
 use crate::decide::diagnosis::Diagnosis;
+use crate::decide::impact::{AffectedAsset, AssetImpact, CatchUp};
 
 pub(crate) use build::build;
 pub use build::{EventContext, event_group};
 pub(crate) use build::{event_epoch, evidence, opinion, page_summary};
-pub(crate) use details::{Details, Extended};
 pub use explain::Explained;
 pub(crate) use explain::explain_finding;
 pub use heartbeat::Heartbeat;
-pub use heartbeat::fit::fit_heartbeat;
+pub(crate) use heartbeat::fit::fit_heartbeat;
 pub use snapshot::Snapshot;
 pub use summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX, more_unwell, peers_online, sums, well, without_a_list};
 pub(crate) use summary::{
@@ -70,6 +70,7 @@ pub struct Monitor {
 /// also published with `critical` in place of `alert`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(title = "metawatch alert event", description = "A change to an alert (version 1).")]
+#[non_exhaustive]
 pub struct AlertEvent {
     /// `io.metawatch.meta.alert.v1.` followed by the event name of the check: `offline_replica`,
     /// `quorum_lost`, `leader_disagreement` …
@@ -123,7 +124,7 @@ pub struct AlertEvent {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<Evidence>,
     /// The measured value and its limits; absent if the check has none.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::base::if_known")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub measure: Option<Measure>,
     /// The probable cause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -147,6 +148,49 @@ pub struct AlertEvent {
     pub system: Option<String>,
     /// The watcher that sent the event.
     pub monitor: Monitor,
+    // An event must still be forwarded if any of the following fields is invalid.
+    /// A longer form of the summary, which adds how many more failures the group can tolerate, the servers'
+    /// follow-up responses, and the degraded streams.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub description: Option<String>,
+    /// The command that explains the check and what to do; absent once the alert is resolved.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub explain: Option<String>,
+    /// The row of the check's rule table that gave the verdict, as in `crashed`.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub rule: Option<String>,
+    /// How the group's offline peers affect its streams and consumers; absent if the watcher has no inventory
+    /// of them.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub impact: Option<AssetImpact>,
+    /// A copy of `impact`, present if the impact may apply only on the watcher's side. Servers that look
+    /// offline may still be serving clients behind a partition, or in another cluster of a supercluster.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub local_impact: Option<AssetImpact>,
+    /// The impact if the replicas on the unresponsive peers don't work. Present if the alert's peer is running
+    /// but stuck, which `impact` doesn't count, because sometimes only the server's monitoring is stuck.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub possible_impact: Option<AssetImpact>,
+    /// The incident ID of the lost quorum (META_006) that this alert is part of. Page only for the lost
+    /// quorum. If the peer is still offline once the quorum is restored, an event without this field follows.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub quorum_incident: Option<String>,
+    /// Whether the replicas on a recovered peer have caught up; absent if the watcher has no inventory of the
+    /// streams.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub catch_up: Option<CatchUp>,
+    /// The time of the first `resolved` event. Present only in the second one, which reports that the peer's
+    /// replicas have caught up.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub recovered_at: Option<String>,
+    /// When the outage really ended. Present only in the resolution of an alert that was kept open in case
+    /// its fault returned.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub well_since: Option<String>,
+    /// Whether the peer's server process outlived the lost quorum that its alert was part of, so that it may only
+    /// have been unreachable from the watcher. Present only in such a peer's resolution.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "if_known")]
+    pub kept_running: bool,
 }
 
 /// The peer an alert is about.
@@ -278,6 +322,14 @@ fn is_zero(number: &u32) -> bool {
 }
 
 impl AlertEvent {
+    /// Returns the streams and consumers that the event lists as unavailable. The list can be incomplete:
+    /// [`AssetImpact`] has the counts, and says whether they are complete.
+    pub fn unavailable(&self) -> impl Iterator<Item = &AffectedAsset> {
+        // Fall back to `local_impact`, because metawatch 0.4.0 omits `impact` when it sends `local_impact`.
+        let impact = self.impact.as_ref().or(self.local_impact.as_ref());
+        impact.into_iter().flat_map(|impact| &impact.worst).filter(|asset| asset.is_unavailable())
+    }
+
     /// Returns the subject to publish on. `subject_name` is the peer's name at the incident's first event.
     pub fn subject(&self, prefix: &str, subject_name: &str) -> String {
         format!(
@@ -312,13 +364,24 @@ impl AlertEvent {
 pub struct Outgoing {
     /// The NATS subject to publish the event on.
     pub subject: String,
-    /// The headers. `Metawatch-Details` holds the fields that [`Self::document`] adds to the event.
+    /// The headers.
     pub headers: Vec<(&'static str, String)>,
     /// The event.
     pub event: AlertEvent,
 }
 
 impl Outgoing {
+    /// Prepares an event for this subject, and truncates its lists if it is too large.
+    pub(crate) fn new(subject: String, mut event: AlertEvent) -> Self {
+        truncate::fit(&mut event);
+        Self { headers: event.headers(&subject), subject, event }
+    }
+
+    /// Returns the names and values of the headers.
+    pub(crate) fn header_pairs(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.headers.iter().map(|(name, value)| (*name, value.as_str()))
+    }
+
     /// Returns a copy of a critical event for the subject `<prefix>.critical.<check>.<group>.<peer>.<state>`,
     /// or `None` if the event is not critical. The copy has its own message ID, so that a stream that
     /// captures both does not drop it as a duplicate.
@@ -327,7 +390,7 @@ impl Outgoing {
     /// copied: the first has already resolved the page, so a copy could only resolve a later page by mistake.
     #[must_use]
     pub fn critical_copy(&self) -> Option<Self> {
-        if self.event.severity != Severity::Critical || self.details().recovered_at.is_some() {
+        if self.event.severity != Severity::Critical || self.event.recovered_at.is_some() {
             return None;
         }
         // Read the subject from the right, skipping the state, peer, group and check tokens. That leaves

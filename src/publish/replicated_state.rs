@@ -13,7 +13,7 @@ use crate::base::name::subject_token;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::{Alert, AlertTable, SavedAlert};
 use crate::observe::view::{SavedHistory, read_leniently};
-use crate::publish::event::{AlertEvent, Details, Extended, Outgoing, SEQ_MAX};
+use crate::publish::event::{AlertEvent, Outgoing, SEQ_MAX};
 
 /// The maximum number of undelivered events in a [`ReplicatedState`]. The newest ones are kept.
 const WAITING_MAX: usize = 10_000;
@@ -86,7 +86,7 @@ pub struct ReplicatedState {
 pub struct SavedEvent {
     /// The event's subject, without the prefix.
     subject: String,
-    event: Extended<AlertEvent, Details>,
+    event: AlertEvent,
 }
 
 /// The alerts and events of a [`ReplicatedState`] that passed validation.
@@ -167,14 +167,13 @@ impl ReplicatedState {
 impl SavedEvent {
     fn of(outgoing: &Outgoing, prefix: &str) -> Option<Self> {
         let subject = outgoing.subject.strip_prefix(prefix)?.strip_prefix('.')?;
-        let event = Extended { base: outgoing.event.clone(), extra_fields: outgoing.details() };
-        Some(Self { subject: subject.to_owned(), event })
+        Some(Self { subject: subject.to_owned(), event: outgoing.event.clone() })
     }
 
     /// Validates a saved event. Its subject must match the alert, so that a forged state file or watcher
     /// message can't make us publish on other subjects.
     fn restore(self, prefix: &str) -> Option<Outgoing> {
-        let Extended { base: event, extra_fields: details } = self.event;
+        let event = self.event;
         let tokens: Vec<&str> = self.subject.split('.').collect();
         let [kind, check, _, _, state] = tokens[..] else { return None };
         let safe = |token: &&str| {
@@ -188,7 +187,7 @@ impl SavedEvent {
             && event.id == format!("{}.{}", event.incident, event.seq)
             && self.subject.len() <= SUBJECT_MAX
             && tokens.iter().all(safe);
-        valid.then(|| Outgoing::new(format!("{prefix}.{}", self.subject), event, details))
+        valid.then(|| Outgoing::new(format!("{prefix}.{}", self.subject), event))
     }
 }
 

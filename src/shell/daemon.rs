@@ -412,7 +412,7 @@ impl Driver {
             }
             Effect::SubscribeToAllPeers(all) => self.peers.receive_all(all),
             Effect::Deliver(order) => {
-                let failed = self.publisher.order_with(order, self.daemon.list_details());
+                let failed = self.publisher.order(order);
                 self.pending_inputs.extend(failed.map(Wake::Delivery));
             }
             Effect::Ask(follow_up) => self.follow_ups.ask(follow_up),

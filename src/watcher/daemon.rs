@@ -33,7 +33,7 @@ use crate::decide::diagnosis::Replies;
 use crate::decide::impact::InventoryOptions;
 use crate::observe::wire::AnnouncementKind;
 use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
-use crate::publish::event::heartbeat::{ListDetails, Status};
+use crate::publish::event::heartbeat::Status;
 use crate::publish::event::{Heartbeat, Monitor, Outgoing};
 use crate::publish::history::IncidentLog;
 use crate::publish::outbox::Outbox;
@@ -156,8 +156,6 @@ pub struct Daemon {
     incident_log: IncidentLog,
     kept_runs: KeptRuns,
     summaries: ListedSummaries,
-    /// The last heartbeat's JSON fields that the public `Heartbeat` type doesn't have.
-    list_details: ListDetails,
     /// Which servers reject the credentials of the polling connection. This is used only for reporting.
     pub(crate) rejection: Option<Rejection>,
     lines: Vec<Line>,
@@ -212,7 +210,6 @@ impl Daemon {
             incident_log: IncidentLog::default(),
             kept_runs: KeptRuns::default(),
             summaries: ListedSummaries::default(),
-            list_details: ListDetails::default(),
             rejection: None,
             lines: Vec::new(),
         };
@@ -246,11 +243,6 @@ impl Daemon {
     /// The pipeline, with the current alerts and the settings.
     pub fn pipeline(&self) -> &Pipeline {
         &self.pipeline
-    }
-
-    /// The additional JSON fields to publish with the last [`Order::Heartbeat`].
-    pub(crate) fn list_details(&self) -> &ListDetails {
-        &self.list_details
     }
 
     /// The events that wait for delivery.
@@ -451,12 +443,12 @@ impl Daemon {
             unsaved: self.persistence.is_failing(),
             ..step.heartbeat.clone()
         };
-        self.list_details = self.summaries.details(&self.pipeline, step);
+        self.summaries.complete(&mut heartbeat.active, &self.pipeline, step);
         if let Some(rejection) = self.rejection {
             heartbeat.summary = rejection.headline("the watcher");
-            self.list_details.credentials_rejected = Some(rejection);
+            heartbeat.credentials_rejected = Some(rejection);
         }
-        self.dispatcher.heartbeat_with(heartbeat, &mut self.list_details, now)
+        self.dispatcher.heartbeat(heartbeat, now)
     }
 
     /// Evaluates the responses to follow-up requests and puts the resulting events into the outbox.

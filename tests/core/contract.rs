@@ -35,7 +35,7 @@ pub(crate) fn check_events<'a>(events: impl IntoIterator<Item = &'a Outgoing>) {
 #[track_caller]
 pub(crate) fn check_event(outgoing: &Outgoing) {
     let event = &outgoing.event;
-    let json = serde_json::to_string(&outgoing.document()).expect("an event");
+    let json = serde_json::to_string(&outgoing.event).expect("an event");
     let value: Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!(SCHEMA.violation(&value).or_else(|| RELEASED.violation(&value)), None, "{json}");
     assert!(json.len() < 4_096, "{} bytes: {json}", json.len());
@@ -81,7 +81,7 @@ pub(crate) fn check_subject(subject: &str) {
 fn check_headers(outgoing: &Outgoing) {
     for (name, value) in &outgoing.headers {
         assert!(!value.is_empty() && !value.chars().any(char::is_control), "{name}: {value:?}");
-        assert!(value.len() < 1_024 || *name == "Metawatch-Details", "{name}: {value:?}");
+        assert!(value.len() < 1_024, "{name}: {value:?}");
     }
     let names: Vec<&str> = outgoing.headers.iter().map(|(name, _)| *name).collect();
     for needed in ["Nats-Msg-Id", "ce-id", "ce-type", "ce-source", "ce-specversion", "Metawatch-Summary"] {

@@ -87,7 +87,7 @@ fn event_tolerates_unknown_fields() {
     }
     let event: Event = serde_json::from_slice(event.to_string().as_bytes()).unwrap();
     assert_eq!(event.unavailable().map(ToString::to_string).collect::<Vec<_>>(), ["APP/LOGS"]);
-    assert_eq!(event.details.catch_up.unwrap().state, CatchUpState::Unknown);
+    assert_eq!(event.catch_up.unwrap().state, CatchUpState::Unknown);
 }
 
 #[test]

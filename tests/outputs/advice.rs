@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use regex::Regex;
-use serde_json::json;
 
 use super::program::run;
 use crate::core::scenarios;
@@ -16,7 +15,7 @@ use crate::support::skipped;
 /// and from two pieces of advice that build their arguments at run time.
 fn suggested() -> BTreeSet<String> {
     let events = scenarios::all().iter().flat_map(|(_, played)| &played.events);
-    let explained = events.filter_map(|it| json!(it.document())["explain"].as_str().map(str::to_owned));
+    let explained = events.filter_map(|it| it.event.explain.clone());
     let written =
         Regex::new(r#"["`]((?:nats|metawatch) [\w -]+)["`]|run_metawatch\(\s*"[^"]*",\s*"([^"]+)""#).unwrap();
     let mut commands: BTreeSet<String> = explained.collect();

@@ -97,7 +97,7 @@ fn scenario(file: &Path) -> Case {
     let begin = crate::core::scenarios::BEGIN_NS;
     let reported = |outgoing: crate::publish::event::Outgoing| {
         let at = parse_wall_ns(&outgoing.event.timestamp).expect("a time");
-        let with_full_summary = crate::support::with_full_summary(outgoing.document());
+        let with_full_summary = crate::support::with_full_summary(&outgoing.event);
         ReportedEvent::new(
             Duration::from_nanos(u64::try_from(at - begin).unwrap_or(0)),
             outgoing.event,

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::forward::Post;
 use crate::publish::event::Outgoing;
-use crate::watcher::daemon::{Daemon, Effect, Order};
+use crate::watcher::daemon::{Effect, Order};
 
 static FILE: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::var_os("DIGESTS").map(PathBuf::from));
 
@@ -45,8 +45,8 @@ impl Digest {
     }
 
     /// Adds everything that a watcher publishes, saves, logs or sends to the other watchers.
-    pub(crate) fn add_outputs(&mut self, now: i64, daemon: &Daemon, outputs: &[Effect]) {
-        outputs.iter().for_each(|output| self.add(|| json!([now, message(daemon, output)])));
+    pub(crate) fn add_outputs(&mut self, now: i64, outputs: &[Effect]) {
+        outputs.iter().for_each(|output| self.add(|| json!([now, message(output)])));
     }
 }
 
@@ -65,10 +65,10 @@ pub(crate) fn payload(message: &impl serde::Serialize) -> Value {
 }
 
 fn event(outgoing: &Outgoing) -> Value {
-    json!([outgoing.subject, outgoing.sent_headers().collect::<Vec<_>>(), payload(&outgoing.document())])
+    json!([outgoing.subject, outgoing.header_pairs().collect::<Vec<_>>(), payload(&outgoing.event)])
 }
 
-fn message(daemon: &Daemon, output: &Effect) -> Value {
+fn message(output: &Effect) -> Value {
     match output {
         Effect::Save(state) => payload(state),
         Effect::SaveAuxState(_, content) => payload(content),
@@ -78,9 +78,7 @@ fn message(daemon: &Daemon, output: &Effect) -> Value {
             batch.iter().map(|dispatched| event(&dispatched.outgoing)).collect()
         }
         Effect::Deliver(Order::Store { event: stored, .. }) => event(&stored.outgoing),
-        Effect::Deliver(Order::Heartbeat(heartbeat)) => {
-            payload(&daemon.list_details().document(heartbeat).unwrap())
-        }
+        Effect::Deliver(Order::Heartbeat(heartbeat)) => payload(heartbeat),
         Effect::Log(line) => json!(line.text),
         // For the rest, only the time and the order count.
         Effect::OpenEpoch(_)

@@ -72,11 +72,8 @@ impl Story {
     fn play(&self) -> Outcome {
         let played = played(Path::new("a grey failure"), &self.script);
         Digest::new("grey", self.seed).add_events(&played.events);
-        let events: Vec<AlertEvent> = played
-            .events
-            .iter()
-            .map(|outgoing| crate::support::with_full_summary(outgoing.document()))
-            .collect();
+        let events: Vec<AlertEvent> =
+            played.events.iter().map(|outgoing| crate::support::with_full_summary(&outgoing.event)).collect();
         let line = |event: &AlertEvent| format!("{}: {}\n", describe_event(event), texts(event).join(" | "));
         Outcome { text: events.iter().map(line).collect(), events, written: played.written }
     }

@@ -55,8 +55,7 @@ fn written(file: &Path, outgoing: &Outgoing) -> String {
     if !name.starts_with("rule_") {
         return words;
     }
-    let document = serde_json::to_value(outgoing.document()).expect("JSON");
-    let Some(rule) = document["rule"].as_str() else { return words };
+    let Some(rule) = &outgoing.event.rule else { return words };
     let witnesses = outgoing.event.evidence.as_ref().map(|evidence| evidence.witnesses.join(" "));
     format!("{words} by {rule} [{}]", witnesses.unwrap_or_default())
 }

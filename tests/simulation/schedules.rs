@@ -168,7 +168,7 @@ impl Schedule {
 
     fn wake(&mut self, wake: Wake) {
         let outputs = self.daemon.process(wake, stamp(self.now));
-        self.digest.add_outputs(self.now, &self.daemon, &outputs);
+        self.digest.add_outputs(self.now, &outputs);
         let opens = outputs.iter().any(|output| matches!(output, Effect::OpenEpoch(_)));
         let due = self.open_epoch.is_none() && self.now - self.opened >= INTERVAL && !self.leaving;
         assert!(

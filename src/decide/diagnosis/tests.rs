@@ -138,7 +138,7 @@ fn frozen_peer_triggers_one_raftz_request() {
         event.diagnosis,
         [Diagnosis { server: "s1".into(), asked: "RAFTZ".into(), says, kind: None, missing: Vec::new() }]
     );
-    let description = reported.details().description.unwrap();
+    let description = reported.event.description.clone().unwrap();
     assert!(description.ends_with(". s1 says: last saw s3 12 s ago"), "{description}");
     assert_eq!(reported.subject, "metawatch.alert.META_001.default.s3.firing");
     assert!(watch.answer(&follow_up, &[leader_saw_s3("12.9s")], &later).is_empty(), "nothing new");
@@ -149,7 +149,7 @@ fn frozen_peer_triggers_one_raftz_request() {
     let [resolved] = &resolved[..] else { panic!("{resolved:#?}") };
     assert_eq!((resolved.event.state, resolved.event.seq), (State::Resolved, firing.seq + 2));
     assert!(resolved.event.diagnosis.is_empty());
-    assert!(!resolved.details().description.unwrap().contains("says"), "{resolved:?}");
+    assert!(!resolved.event.description.clone().unwrap().contains("says"), "{resolved:?}");
 }
 
 /// An ignored `RAFTZ` response must not leave a gap in the incident's sequence numbers.
@@ -202,7 +202,7 @@ fn disabled_jetstream_triggers_healthz() {
     let events = watch.answer(&follow_up, &[says("s3", "JetStream not \\u001b[31menabled")], &step);
     let event = &events[0].event;
     assert_eq!((event.state, event.reason), (State::Suspected, Reason::Diagnosed));
-    let description = events[0].details().description.unwrap();
+    let description = events[0].event.description.clone().unwrap();
     assert!(description.ends_with(". s3 says: JetStream not \\u{1b}[31menabled"), "{description}");
     let healthy = (health.clone(), envelope("s3", r#""data":{"status":"ok","status_code":200}"#));
     let mut replies = Replies::default();

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use super::partitions::{PAGER, with_audiences};
 use super::*;
 use crate::forward::notification::Notification;
-use crate::publish::event::heartbeat::{EntryDetails, ListDetails};
 
 pub(super) fn quorum(incident: &str, seq: u64, state: State) -> AlertEvent {
     AlertEvent { check: "META_006".to_owned(), peer: None, ..event(incident, seq, state) }
@@ -46,18 +45,11 @@ impl Harness {
         self.now += 2;
         let mut beat = heartbeat(self.now, status, active);
         (beat.calm, beat.groups) = (status == "ok", vec![event("a", 1, State::Firing).group]);
-        let entry = |event: &&AlertEvent| {
-            let quorum_incident = parts.contains(&event.incident.as_str()).then(|| "q".to_owned());
-            (
-                event.incident.clone(),
-                EntryDetails { summary: Some(event.summary.clone()), quorum_incident, flaps: None },
-            )
-        };
-        self.forward.heartbeat_with_details(
-            &beat,
-            &ListDetails { entries: active.iter().map(entry).collect(), credentials_rejected: None },
-            at(self.now),
-        );
+        for (entry, event) in beat.active.iter_mut().zip(active) {
+            entry.summary = Some(event.summary.clone());
+            entry.quorum_incident = parts.contains(&event.incident.as_str()).then(|| "q".to_owned());
+        }
+        self.forward.heartbeat(&beat, at(self.now));
         self.post(|_| OK);
     }
 }

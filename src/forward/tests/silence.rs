@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::base::rejection::Rejection;
 use crate::forward::ConnectionStatus;
-use crate::publish::event::heartbeat::ListDetails;
 
 #[test]
 fn missing_heartbeat_alert_resolves_when_watcher_returns_with_new_system_id() {
@@ -328,8 +327,9 @@ fn alert_explains_that_watcher_credentials_were_rejected() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
     harness.run(10, &[], |_| OK);
     let blind = heartbeat(harness.now, "unknown", &[]);
-    let details = ListDetails { credentials_rejected: Some(Rejection::ByAll), ..ListDetails::default() };
-    harness.forward.heartbeat_with_details(&blind, &details, at(harness.now));
+    harness
+        .forward
+        .heartbeat(&Heartbeat { credentials_rejected: Some(Rejection::ByAll), ..blind }, at(harness.now));
     harness.run_without_heartbeats(ConnectionStatus::Up, 200);
     let summaries = harness.summaries();
     assert!(

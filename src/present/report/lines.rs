@@ -11,9 +11,9 @@ use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::present::text::line::{Line, Span};
-use crate::publish::event::heartbeat::{ActiveIncident, ListDetails, Status};
+use crate::publish::event::heartbeat::{ActiveIncident, Status};
 use crate::publish::event::incidents::OtherSender;
-use crate::publish::event::{AlertEvent, Extended, Heartbeat, Outgoing};
+use crate::publish::event::{AlertEvent, Heartbeat, Outgoing};
 
 /// An event as printed by `replay` and `listen`.
 #[derive(Serialize)]
@@ -29,8 +29,8 @@ pub fn as_json(outgoing: &Outgoing) -> Result<String, serde_json::Error> {
     let line = EventLine {
         at: &outgoing.event.timestamp,
         subject: &outgoing.subject,
-        headers: outgoing.sent_headers().collect(),
-        event: outgoing.document(),
+        headers: outgoing.header_pairs().collect(),
+        event: &outgoing.event,
     };
     json::document(&line, false)
 }
@@ -86,18 +86,7 @@ pub fn as_text(event: &AlertEvent, style: Style) -> String {
 /// Formats an incident whose event was missed, and that is known only from a heartbeat:
 /// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  since …`
 pub fn missed_as_text(at: &str, incident: &ActiveIncident, style: Style) -> String {
-    missed_with_details_as_text(at, incident, &ListDetails::default(), style)
-}
-
-/// Like [`missed_as_text`], but begins with the alert's summary if the heartbeat has one.
-pub(crate) fn missed_with_details_as_text(
-    at: &str,
-    incident: &ActiveIncident,
-    details: &ListDetails,
-    style: Style,
-) -> String {
-    let summary = details.entries.get(&incident.incident).and_then(|entry| entry.summary.as_deref());
-    let news = match (incident.state, summary) {
+    let news = match (incident.state, &incident.summary) {
         (State::Resolved, _) => "resolved".to_owned(),
         (State::Suspected | State::Firing, None) => format!("since {}", incident.since),
         (State::Suspected | State::Firing, Some(summary)) => {
@@ -115,18 +104,6 @@ pub fn missed_as_json(
     subject: &str,
     incident: &ActiveIncident,
 ) -> Result<String, serde_json::Error> {
-    missed_with_details_as_json(at, subject, incident, &ListDetails::default())
-}
-
-/// Like [`missed_as_json`], but keeps the optional fields that the alert has in the heartbeat.
-pub(crate) fn missed_with_details_as_json(
-    at: &str,
-    subject: &str,
-    incident: &ActiveIncident,
-    details: &ListDetails,
-) -> Result<String, serde_json::Error> {
-    let extra_fields = details.entries.get(&incident.incident).cloned().unwrap_or_default();
-    let incident = Extended { base: incident, extra_fields };
     json::document(&serde_json::json!({ "at": at, "subject": subject, "incident": incident }), false)
 }
 

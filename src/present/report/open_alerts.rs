@@ -44,7 +44,7 @@ pub(crate) fn explain_in_reply(assessment: &Assessment<'_>, rank: usize, alert: 
 /// Returns the open alerts, worst first, in the form that a watcher sends to commands such as `check`.
 pub(crate) fn all(assessment: &Assessment<'_>) -> impl Iterator<Item = OpenAlert> {
     assessment.incidents.iter().map(|alert| {
-        let ActiveIncident { check, group, peer, name, state, severity, since, incident, seq } =
+        let ActiveIncident { check, group, peer, name, state, severity, since, incident, seq, .. } =
             ActiveIncident::of(alert);
         let explanation = explain(assessment, alert);
         OpenAlert { check, group, peer, name, state, severity, since, incident, seq, explanation }

@@ -55,7 +55,20 @@ impl SystemStatus {
 fn incident(alert: &OpenAlert, finding: FindingReport, connection_flags: &str) -> IncidentStatus {
     let OpenAlert { check, group, peer, name, state, severity, since, incident, seq, .. } = alert.clone();
     IncidentStatus {
-        incident: ActiveIncident { check, group, peer, name, state, severity, incident, seq, since },
+        incident: ActiveIncident {
+            check,
+            group,
+            peer,
+            name,
+            state,
+            severity,
+            incident,
+            seq,
+            since,
+            summary: None,
+            quorum_incident: None,
+            flaps: None,
+        },
         title: check::by_code(finding.check).map_or(finding.check, |check| check.title).to_owned(),
         summary: finding.summary,
         verdict: Some(finding.verdict),

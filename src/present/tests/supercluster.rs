@@ -15,7 +15,7 @@ fn outputs(in_west: &[u8], fault: impl Fn(&mut FakeCluster)) -> (String, SystemS
     for _ in 0..60 {
         let gathered = cluster.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
         let (result, now) = (pipeline.step(&gathered), cluster.now);
-        let mut events = result.events.iter().map(|event| json!(event.document()));
+        let mut events = result.events.iter().map(|event| json!(event.event));
         if let Some(event) = events.find(|it| it["state"] == "firing" && it["peer"]["name"] == "s4") {
             let assets = &AssetOverview::of(&result);
             let assessment = Assessment::new(&result, pipeline.alert_table()).with_assets(assets);

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 
 use super::summary::{EventText, PeerCounts};
 use super::summary_parts::{ImpactKind, SummaryParts};
-use super::truncate::fit;
 use super::{
-    AlertEvent, Details, EVENT_TYPE, EventEpoch, EventGroup, EventPeer, Evidence, LIST_MAX, Monitor,
-    NOTES_MAX, Outgoing, explain_command, summary,
+    AlertEvent, EVENT_TYPE, EventEpoch, EventGroup, EventPeer, Evidence, LIST_MAX, Monitor, NOTES_MAX,
+    Outgoing, explain_command, summary,
 };
 use crate::base::code;
 use crate::base::name::{Name, PeerId, printable};
@@ -19,7 +18,7 @@ use crate::decide::catch_up::CatchUpState;
 use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, CauseKind, Check, Finding, Impact, clusters};
-use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, carries_impact};
+use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, CatchUp, carries_impact};
 use crate::observe::view::{
     self, Answer, ClusterView, EpochFacts, GroupView, History, Opinion, PeerView, Route,
 };
@@ -75,15 +74,7 @@ pub(crate) fn build(
     let (view, findings, diagnosis) = (context.view, context.findings, &alert.diagnosis[..]);
     let (responders, own) = (Responders::of(group), assets.get(&group.key));
     let advice_context = AdviceContext { view, group, findings, impact, responders, diagnosis, assets: own };
-    let mut details = Details::of_assets(transition, peer, assets);
-    details.local_impact = details.impact.clone().filter(|_| is_impact_local(group, result));
-    details.possible_impact = possible_impact(alert, reported, assets.get(&group.key));
-    details.quorum_incident = alert.quorum_incident().map(str::to_owned);
-    details.well_since = alert.settled_since().map(|since| since.to_string());
-    details.kept_running = peer.is_some_and(|peer| has_kept_running(alert, group, peer, context));
-    details.rule = result.and_then(|result| result.problem.rule).map(str::to_owned);
     let cause = reported.and_then(Finding::topic);
-    details.explain = (!is_resolved).then(|| explain_command(check.code, cause.as_deref()));
     let mut words = if is_group_retired && transition.reason == Reason::Forgotten {
         summary::of_retirement(alert)
     } else {
@@ -93,7 +84,6 @@ pub(crate) fn build(
     let removal = advice::keep_away(&words.removed).filter(|_| transition.reason == Reason::Removed);
     let advice =
         reported.map_or_else(|| Vec::from_iter(removal), |it| advice::for_finding(it, advice_context));
-    let summary = summarize(transition, words, &Labels::new(system_name, group, peer, result), &mut details);
     let condition = check.about == check::Subject::Condition;
     let mut event = AlertEvent {
         event_type: format!("{EVENT_TYPE}.{}", check.event),
@@ -110,7 +100,7 @@ pub(crate) fn build(
         since: alert.since.to_string(),
         flaps: alert.flaps,
         merged: alert.merged.clone(),
-        summary,
+        summary: String::new(),
         peer: alert.identity.peer.map(|id| event_peer(id, &alert.subject_name, peer)),
         group: group_of_event(group, impact),
         basis: if is_resolved { None } else { alert.grounds.filter(|_| alert.fired) },
@@ -124,9 +114,26 @@ pub(crate) fn build(
         epoch: event_epoch(&context.view.epoch, context.monitor),
         system: context.system.map(str::to_owned),
         monitor: context.monitor.clone(),
+        description: None,
+        explain: (!is_resolved).then(|| explain_command(check.code, cause.as_deref())),
+        rule: result.and_then(|result| result.problem.rule).map(str::to_owned),
+        impact: None,
+        local_impact: None,
+        possible_impact: possible_impact(alert, reported, own),
+        quorum_incident: alert.quorum_incident().map(str::to_owned),
+        catch_up: None,
+        recovered_at: None,
+        well_since: alert.settled_since().map(|since| since.to_string()),
+        kept_running: peer.is_some_and(|peer| has_kept_running(alert, group, peer, context)),
     };
-    fit(&mut event);
-    Some(Outgoing::new(event.subject(context.prefix, alert.subject_name.as_str()), event, details))
+    event.add_assets(transition, peer, assets);
+    let is_local = is_impact_local(group, result);
+    event.local_impact = event.impact.clone().filter(|_| is_local);
+    let stated = stated_impact(event.impact.as_ref(), event.possible_impact.as_ref(), is_local);
+    let labels = Labels::new(system_name, group, peer, result);
+    let (summary, description) = summarize(transition, words, &labels, stated, event.catch_up.as_ref());
+    (event.summary, event.description) = (summary, Some(description));
+    Some(Outgoing::new(event.subject(context.prefix, alert.subject_name.as_str()), event))
 }
 
 /// Whether a resolved alert was about a server that was only unreachable during a lost quorum.
@@ -152,11 +159,10 @@ pub(crate) fn page_summary(
     let transition = Transition { alert: alert.clone(), reason: Reason::Observed, finding: None };
     let mut words = event_text(&transition, Some(result), check, group, counts, now);
     words.caution = Caution::of(result, context);
-    let assets = report.filter(|_| carries_impact(check.code)).map(|report| report.impact.clone());
-    let possible_impact = possible_impact(alert, Some(result), report);
-    let local_impact = assets.clone().filter(|_| is_impact_local(group, Some(result)));
-    let mut details = Details { impact: assets, local_impact, possible_impact, ..Details::default() };
-    Some(summarize(&transition, words, &Labels::new(system_name, group, peer, Some(result)), &mut details))
+    let impact = report.filter(|_| carries_impact(check.code)).map(|report| &report.impact);
+    let possible = possible_impact(alert, Some(result), report);
+    let stated = stated_impact(impact, possible.as_ref(), is_impact_local(group, Some(result)));
+    Some(summarize(&transition, words, &Labels::new(system_name, group, peer, Some(result)), stated, None).0)
 }
 
 /// Returns what may be down if the alert is firing for a stuck peer.
@@ -209,29 +215,28 @@ fn event_text(
     }
 }
 
-/// Returns the one-line summary, and stores the full description in `details`.
+/// Returns the one-line summary and the full description.
 fn summarize(
     Transition { alert, .. }: &Transition,
     EventText { mut headline, brief_headlines, peers, mut description, caution, removed }: EventText,
     labels: &Labels,
-    details: &mut Details,
-) -> String {
+    impact: Option<(&AssetImpact, ImpactKind)>,
+    catch_up: Option<&CatchUp>,
+) -> (String, String) {
     description += &summary::diagnosis(&alert.diagnosis);
     // Mention the impact only if the alert has fired and is still open. A suspected outage is unconfirmed,
     // and at the time of a resolution, healthy streams may still be electing their leaders.
-    let impact = details.possible_impact.as_ref().or(details.impact.as_ref());
-    let impact = impact.filter(|_| alert.is_open() && alert.fired);
-    let (kind, label) = match (&details.possible_impact, &details.local_impact) {
-        (Some(_), _) => (ImpactKind::Possible, "Possible impact"),
-        (None, Some(_)) => (ImpactKind::Local, "Impact from here"),
-        (None, None) => (ImpactKind::Certain, "Impact"),
+    let kind = impact.map_or(ImpactKind::Certain, |(_, kind)| kind);
+    let impact = impact.map(|(impact, _)| impact).filter(|_| alert.is_open() && alert.fired);
+    let label = match kind {
+        ImpactKind::Possible => "Possible impact",
+        ImpactKind::Local => "Impact from here",
+        ImpactKind::Certain => "Impact",
     };
     description.extend(
         impact.and_then(AssetImpact::description).map(|description| format!(". {label}: {description}")),
     );
-    if let Some(catch_up) =
-        details.catch_up.as_ref().filter(|catch_up| catch_up.state != CatchUpState::CaughtUp)
-    {
+    if let Some(catch_up) = catch_up.filter(|catch_up| catch_up.state != CatchUpState::CaughtUp) {
         description += &format!(". {}", catch_up.description());
         match catch_up.describe_loss() {
             Some(loss) => headline += &format!(", but {loss}"),
@@ -241,9 +246,8 @@ fn summarize(
             None => headline += " and is catching up",
         }
     }
-    details.description = Some(description);
     let gone = removed.names().filter(|name| !labels.group_peers.contains(name));
-    SummaryParts {
+    let summary = SummaryParts {
         system: &labels.system,
         headline: &printable(&headline),
         brief_headlines: &Vec::from_iter(brief_headlines.iter().map(|it| printable(it).into_owned())),
@@ -255,7 +259,18 @@ fn summarize(
         peers: peers.as_deref(),
         caution: caution.map(|caution| [caution.text(); 2]).or(removed.caution()),
     }
-    .line()
+    .line();
+    (summary, description)
+}
+
+/// Chooses the impact that a summary states. `possible` counts the replicas on stuck peers too.
+fn stated_impact<'a>(
+    impact: Option<&'a AssetImpact>,
+    possible: Option<&'a AssetImpact>,
+    is_local: bool,
+) -> Option<(&'a AssetImpact, ImpactKind)> {
+    let kind = if is_local { ImpactKind::Local } else { ImpactKind::Certain };
+    possible.map(|possible| (possible, ImpactKind::Possible)).or(impact.map(|impact| (impact, kind)))
 }
 
 /// The system, server and cluster names that a summary may contain. They are shortened if the summary is too
@@ -450,14 +465,13 @@ mod tests {
         let transition = Transition { alert, reason, finding: None };
         let counts = |unavailable: u64| json!({"unavailable": unavailable, "no_margin": 0});
         let impact = json!({"streams": counts(2), "consumers": counts(0), "complete": true, "age_ms": 0});
-        let mut details = Details { impact: serde_json::from_value(impact).unwrap(), ..Details::default() };
+        let impact: AssetImpact = serde_json::from_value(impact).unwrap();
         let group = GroupView::unshown(Name::new("default"), Name::default());
         let check = check::by_code("META_006").unwrap();
         let counts = PeerCounts::new(&group, check::impact(&group, &[]), &[]);
         let words = event_text(&transition, None, check, &group, counts, now);
-        let summary = summarize(&transition, words, &Labels::new(None, &group, None, None), &mut details);
-        assert!(details.impact.is_some());
-        [summary, details.description.unwrap()]
+        let labels = Labels::new(None, &group, None, None);
+        summarize(&transition, words, &labels, Some((&impact, ImpactKind::Certain)), None).into()
     }
 
     #[test]

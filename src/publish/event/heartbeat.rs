@@ -1,7 +1,6 @@
 //! The heartbeat, published after every epoch on `<prefix>.heartbeat`. If the heartbeats stop, the servers
 //! are no longer being monitored.
 
-pub(in crate::publish) mod details;
 pub(super) mod fit;
 mod reading;
 
@@ -14,13 +13,13 @@ use serde::{Deserialize, Serialize};
 use super::build::{event_epoch, event_group};
 use super::summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX};
 use super::{AlertEvent, EventEpoch, EventGroup, LIST_MAX, Monitor, NOTES_MAX};
-use crate::base::code;
 use crate::base::name::Name;
+use crate::base::rejection::Rejection;
 use crate::base::stamp::millis;
+use crate::base::{code, if_known};
 use crate::decide::alert::{Alert, AlertTable, Identity, State};
 use crate::decide::check::{self, Finding, Severity, Verdict};
 use crate::observe::view::{ClusterView, GroupView};
-pub(crate) use details::{EntryDetails, ListDetails};
 pub(crate) use reading::BLIND_MAX;
 
 /// The overall result of the last poll.
@@ -48,6 +47,7 @@ impl Status {
 
 /// The message that the active watcher publishes after every poll. It lists the open alerts.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Heartbeat {
     /// The version of the heartbeat format.
     pub v: u32,
@@ -72,8 +72,7 @@ pub struct Heartbeat {
     /// The number of open incidents.
     pub incidents: u64,
     /// Up to 16 open incidents, the most severe first: firing before suspected, and a lost quorum before
-    /// other alerts. In JSON, a critical incident also has its `summary`, and `quorum_incident` if it is part
-    /// of a lost quorum.
+    /// other alerts.
     pub active: Vec<ActiveIncident>,
     /// Up to four remarks about the poll, such as contradictions between the servers' replies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -128,10 +127,15 @@ pub struct Heartbeat {
     pub unsaved: bool,
     /// The watcher that sends this heartbeat.
     pub monitor: Monitor,
+    /// Set while the servers reject the watcher's credentials. The watcher can then still publish heartbeats
+    /// only if it has a separate connection for alerts.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub credentials_rejected: Option<Rejection>,
 }
 
 /// An open incident.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct ActiveIncident {
     /// The code of the check.
     pub check: String,
@@ -152,6 +156,15 @@ pub struct ActiveIncident {
     pub seq: u64,
     /// When the first evidence was seen, by the watcher's clock.
     pub since: String,
+    /// The notification text, as in the alert's events. Only critical alerts have it.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub summary: Option<String>,
+    /// The incident ID of the lost quorum that this alert is part of. Page only for the lost quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub quorum_incident: Option<String>,
+    /// How often the alert has reopened after a resolution, as in its events; absent if never.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub flaps: Option<u32>,
 }
 
 impl ActiveIncident {
@@ -167,6 +180,9 @@ impl ActiveIncident {
             incident: alert.incident.clone(),
             seq: alert.open_sequence(),
             since: alert.since.to_string(),
+            summary: None,
+            quorum_incident: None,
+            flaps: None,
         }
     }
 
@@ -183,7 +199,15 @@ impl ActiveIncident {
             incident: event.incident.clone(),
             seq: event.seq,
             since: event.since.clone(),
+            summary: None,
+            quorum_incident: None,
+            flaps: None,
         }
+    }
+
+    /// Returns a copy without the fields that only describe a critical alert at the time of one heartbeat.
+    pub(crate) fn without_page(&self) -> Self {
+        Self { summary: None, quorum_incident: None, flaps: None, ..self.clone() }
     }
 }
 
@@ -255,6 +279,7 @@ impl Heartbeat {
             lost: BTreeMap::new(),
             unsaved: false,
             monitor: monitor.clone(),
+            credentials_rejected: None,
         }
     }
 }

@@ -498,7 +498,7 @@ impl Incidents {
         let before = known.map(|known| known.incident.state);
         let heard = known.map_or(0, |known| known.last_received_seq(&incident));
         self.store(KnownIncident {
-            incident: incident.clone(),
+            incident: incident.without_page(),
             heard,
             system: heartbeat.system.clone(),
             by: heartbeat.monitor.instance.clone(),

@@ -5,7 +5,7 @@ use schemars::generate::SchemaSettings;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
-use super::{AlertEvent, Details, Extended};
+use super::AlertEvent;
 use crate::decide::alert::Reason;
 
 /// The enums that may gain values. `State` and `Severity` may not, because a subscriber must understand them
@@ -16,9 +16,7 @@ impl AlertEvent {
     /// Returns the JSON Schema of the event.
     pub fn schema() -> Schema {
         let generator = SchemaSettings::draft2020_12().into_generator();
-        let mut schema = generator.into_root_schema_for::<Extended<Self, Details>>();
-        schema.insert("title".to_owned(), "metawatch alert event".into());
-        schema.insert("description".to_owned(), "A change to an alert (version 1).".into());
+        let mut schema = generator.into_root_schema_for::<Self>();
         for list in OPEN_LISTS {
             if let Some(Value::Array(words)) = schema.pointer_mut(&format!("/$defs/{list}/oneOf")) {
                 let known: Vec<Value> = words.iter().map(|word| word["const"].clone()).collect();

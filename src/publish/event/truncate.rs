@@ -2,32 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use super::details::DETAILS_HEADER;
-use super::{AlertEvent, Details, EVENT_BYTES_MAX, Extended, Outgoing};
+use super::{AlertEvent, EVENT_BYTES_MAX, Outgoing};
 use crate::decide::advice::Advice;
 
 /// Removes entries from the longest list until the event has at most [`EVENT_BYTES_MAX`] bytes or all lists
 /// are empty. The state, the names, the numbers, the summary and a warning against data loss stay complete.
 pub(super) fn fit(event: &mut AlertEvent) {
-    truncate_to(event, &mut Details::default(), EVENT_BYTES_MAX);
+    truncate_to(event, EVENT_BYTES_MAX);
 }
 
-impl Outgoing {
-    /// Applies `change` to the event's [`Details`], and truncates lists if the event has grown too large.
-    pub(crate) fn update_details(&mut self, change: impl FnOnce(&mut Details)) {
-        let mut details = self.details();
-        change(&mut details);
-        if details != Details::default() {
-            truncate_to(&mut self.event, &mut details, EVENT_BYTES_MAX);
-        }
-        self.set_details(&details);
-    }
-}
-
-/// Truncates an event's lists until its payload is at most `limit` bytes, starting with those in `details`.
-fn truncate_to(event: &mut AlertEvent, details: &mut Details, limit: usize) {
-    while bytes(&Extended { base: &*event, extra_fields: &*details }) > limit {
-        let Some(list) = details.drop_entry().or_else(|| drop_entry(event)) else { return };
+/// Truncates an event's lists until its payload is at most `limit` bytes.
+fn truncate_to(event: &mut AlertEvent, limit: usize) {
+    while bytes(event) > limit {
+        let Some(list) = drop_repetition(event).or_else(|| drop_entry(event)) else { return };
         *event.left_out.entry(list.to_owned()).or_default() += 1;
     }
 }
@@ -45,23 +32,22 @@ pub enum Fit {
 
 /// The headers that are kept when an event is too large for the server. The others only repeat parts of the
 /// payload.
-const HEADERS_NEEDED: [&str; 3] = ["Nats-Msg-Id", "Content-Type", DETAILS_HEADER];
+const HEADERS_NEEDED: [&str; 2] = ["Nats-Msg-Id", "Content-Type"];
 /// The length, in characters, to which the summary is truncated if the event is still too large.
 const SUMMARY_SHORT: usize = 80;
 
 /// Shortens an event to the size that the server accepts. `limit` is the server's `max_payload` in bytes,
 /// which covers the payload and the headers (nats-server, `client.go`, `processInboundMsg`). First the lists
 /// are truncated. Then the headers that repeat the event are left out, then the evidence, the cause and a
-/// part of the summary, and finally the details and a warning against restarting.
+/// part of the summary, and finally the impact, the other context and a warning against restarting.
 pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
     if message_bytes(outgoing) <= limit {
         return Fit::Whole;
     }
     let too_large = |outgoing: &Outgoing| message_bytes(outgoing) > limit;
     outgoing.headers.retain(|(name, _)| HEADERS_NEEDED.contains(name) || name.starts_with("Metawatch-"));
-    let (mut details, room) = (outgoing.details(), limit.saturating_sub(sent_header_bytes(outgoing)));
-    truncate_to(&mut outgoing.event, &mut details, room);
-    outgoing.set_details(&details);
+    let room = limit.saturating_sub(header_bytes(outgoing.header_pairs()));
+    truncate_to(&mut outgoing.event, room);
     if too_large(outgoing) {
         outgoing.headers.retain(|(name, _)| HEADERS_NEEDED.contains(name));
     }
@@ -80,7 +66,7 @@ pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
         outgoing.event.left_out = BTreeMap::from([("evidence".to_owned(), 1)]);
     }
     if too_large(outgoing) {
-        outgoing.set_details(&Details::default());
+        drop_context(&mut outgoing.event);
     }
     if too_large(outgoing) {
         // A page without its warning is better than no page.
@@ -98,21 +84,33 @@ pub(super) fn shortened(summary: &str) -> String {
 
 /// Returns the size of a message as the server counts it: payload and headers, in bytes.
 fn message_bytes(outgoing: &Outgoing) -> usize {
-    bytes(&outgoing.document()) + sent_header_bytes(outgoing)
-}
-
-fn sent_header_bytes(outgoing: &Outgoing) -> usize {
-    let headers: Vec<(&str, &str)> = outgoing.sent_headers().collect();
-    header_bytes(headers.into_iter())
+    bytes(&outgoing.event) + header_bytes(outgoing.header_pairs())
 }
 
 /// Returns the size of headers on the wire: the line `NATS/1.0`, one line for each, and an empty one.
-pub fn header_bytes<'a>(headers: impl Iterator<Item = (&'a str, &'a str)>) -> usize {
+pub fn header_bytes<'a>(headers: impl Iterator<Item = (&'static str, &'a str)>) -> usize {
     headers.map(|(name, value)| name.len() + value.len() + 4).sum::<usize>() + 12
 }
 
-fn bytes(event: &impl serde::Serialize) -> usize {
-    serde_json::to_vec(event).map_or(0, |json| json.len())
+pub(super) fn bytes(message: &impl serde::Serialize) -> usize {
+    serde_json::to_vec(message).map_or(0, |json| json.len())
+}
+
+/// Removes what the event says in another way too: first the description, and then the last of the streams that
+/// the impact counts. Returns the key for counting the item in `left_out`.
+fn drop_repetition(event: &mut AlertEvent) -> Option<&'static str> {
+    event.description.take().map(|_| "description").or_else(|| {
+        let impacts = [&mut event.impact, &mut event.local_impact, &mut event.possible_impact];
+        let dropped = impacts.into_iter().flatten().filter_map(|impact| impact.worst.pop());
+        (dropped.count() > 0).then_some("worst")
+    })
+}
+
+/// Removes the fields that relate an alert to the streams, to other alerts and to the runbook.
+fn drop_context(event: &mut AlertEvent) {
+    (event.impact, event.local_impact, event.possible_impact, event.catch_up) = (None, None, None, None);
+    (event.quorum_incident, event.recovered_at, event.well_since) = (None, None, None);
+    (event.explain, event.rule, event.kept_running) = (None, None, false);
 }
 
 /// Removes the last entry of the longest list and returns the name of the list. Of equally long lists, it

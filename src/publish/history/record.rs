@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::base::code;
@@ -17,7 +16,7 @@ use crate::decide::alert::{Alert, State};
 use crate::decide::check::{CauseKind, ProbableCause, Severity, by_code};
 use crate::decide::impact::AssetImpact;
 use crate::publish::event::heartbeat::ActiveIncident;
-use crate::publish::event::{AlertEvent, Details, LIST_MAX, Outgoing};
+use crate::publish::event::{AlertEvent, LIST_MAX, Outgoing};
 use causes::CauseHistory;
 
 /// An incident. Its times are RFC 3339, UTC.
@@ -155,16 +154,14 @@ impl IncidentRecord {
     /// Creates a record from a single event.
     pub(super) fn of(outgoing: &Outgoing) -> Self {
         let event = &outgoing.event;
-        let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since } =
+        let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since, .. } =
             ActiveIncident::reported_by(event);
-        let json = serde_json::to_value(outgoing.document()).unwrap_or_default();
         // Ignore the impact in a `resolved` event: if any streams are still affected, another fault is the
         // cause.
-        let Details { impact, recovered_at, well_since, kept_running, .. } = outgoing.details();
-        let impact = impact.filter(|_| state != State::Resolved);
-        let word = |value: &Value| value.as_str().map(str::to_owned);
-        let ended = (state == State::Resolved)
-            .then(|| well_since.or(recovered_at).unwrap_or_else(|| event.timestamp.clone()));
+        let impact = event.impact.clone().filter(|_| state != State::Resolved);
+        let ended = (state == State::Resolved).then(|| {
+            event.well_since.as_ref().or(event.recovered_at.as_ref()).unwrap_or(&event.timestamp).clone()
+        });
         let cause = event.cause.as_ref().map(|cause| cause.kind);
         let runs_again = check == code::META_001 && cause == Some(CauseKind::Restarted);
         let answering = event.group.answering.filter(|_| check == code::META_006);
@@ -176,10 +173,9 @@ impl IncidentRecord {
             chosen_at: None,
             severity,
             fired: state == State::Firing || severity == Severity::Critical,
-            cause: word(&json["cause"]["kind"])
-                .filter(|cause| cause != "unknown")
-                .or_else(|| word(&json["rule"]).filter(|rule| rule == ProbableCause::CANNOT_WRITE)),
-            rule: word(&json["rule"]),
+            cause: (cause.filter(|cause| *cause != CauseKind::Unknown).map(|cause| cause.to_string()))
+                .or_else(|| event.rule.clone().filter(|rule| rule == ProbableCause::CANNOT_WRITE)),
+            rule: event.rule.clone(),
             summary: event.summary.clone(),
             answering,
         };
@@ -211,19 +207,19 @@ impl IncidentRecord {
             seq,
             updated: event.timestamp.clone(),
             state,
-            reason: word(&json["reason"]).unwrap_or_default(),
-            kept_running,
+            reason: event.reason.to_string(),
+            kept_running: event.kept_running,
             worst,
             causes: causes.unwrap_or_default(),
             impact: impact.map(|impact| AssetImpact { worst: Vec::new(), ..impact }),
-            events: to_raw_value(&outgoing.document()).map(|raw| (seq, raw.into())).into_iter().collect(),
+            events: to_raw_value(&outgoing.event).map(|raw| (seq, raw.into())).into_iter().collect(),
         }
     }
 
     /// Creates a history record from an open alert, for when the history file with the alert's events was
     /// lost.
     pub(super) fn of_alert(alert: &Alert, cause: Option<CauseKind>, now: Stamp) -> Self {
-        let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since } =
+        let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since, .. } =
             ActiveIncident::of(alert);
         let title = by_code(&check).map_or("", |check| check.title);
         Self {

@@ -118,7 +118,7 @@ fn incident_records_peak_of_unavailable_streams() {
             let impact =
                 serde_json::json!({"streams": counts, "consumers": counts, "complete": true, "age_ms": 0});
             let mut one = event("a", seq, state);
-            one.update_details(|details| details.impact = serde_json::from_value(impact).unwrap());
+            one.event.impact = serde_json::from_value(impact).unwrap();
             one
         },
     ));

@@ -152,12 +152,12 @@ fn invalid_seq_or_timestamp_is_rejected() {
 #[test]
 fn extra_event_fields_survive_takeover_and_truncation() {
     let mut sent = outgoing();
-    sent.update_details(|details| details.rule = Some("crashed".to_owned()));
+    sent.event.rule = Some("crashed".to_owned());
     let state = ReplicatedState::new(&AlertTable::default(), [&sent].into_iter(), "metawatch");
     let state: ReplicatedState = serde_json::from_str(&serde_json::to_string(&state).unwrap()).unwrap();
     let mut taken = state.read("metawatch", now()).waiting.remove(0);
     assert_eq!(taken, sent);
-    assert_eq!(taken.sent_headers().count(), outgoing().headers.len());
+    assert_eq!(taken.headers.len(), outgoing().headers.len());
     assert_eq!(crate::publish::event::fit_to(&mut taken, 1_400), crate::publish::event::Fit::Shortened);
-    assert_eq!(serde_json::to_value(taken.critical_copy().unwrap().document()).unwrap()["rule"], "crashed");
+    assert_eq!(serde_json::to_value(taken.critical_copy().unwrap().event).unwrap()["rule"], "crashed");
 }

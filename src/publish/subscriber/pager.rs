@@ -159,13 +159,12 @@ impl System {
     }
 
     fn open_pages(&mut self, id: &str, heartbeat: &Heartbeat, now: Duration) -> Vec<PageChange> {
-        let is_page =
-            |it: &&ActiveAlert| it.severity == Severity::Critical && it.details.quorum_incident.is_none();
+        let is_page = |it: &&ActiveAlert| it.severity == Severity::Critical && it.quorum_incident.is_none();
         let mut opened = Vec::new();
         for alert in heartbeat.active.iter().filter(is_page) {
             let (_, listed_at) = self.pages.entry(subject(alert)).or_insert_with(|| {
                 let key = [id, &alert.check, &alert.group, alert.peer.as_deref().unwrap_or("_")].join("/");
-                let summary = alert.details.summary.as_ref().unwrap_or(&heartbeat.summary).clone();
+                let summary = alert.summary.as_ref().unwrap_or(&heartbeat.summary).clone();
                 opened.push(PageChange::Opened { key: key.clone(), summary });
                 (key, now)
             });
@@ -180,8 +179,7 @@ impl System {
     fn resolve_pages(&mut self, heartbeat: &Heartbeat, now: Duration) -> Vec<String> {
         let alerts = || heartbeat.active.iter();
         let lists_all = heartbeat.status == Status::Alerting && alerts().len() as u64 == heartbeat.incidents;
-        let may_page =
-            |it: &ActiveAlert| it.state == State::Suspected || it.details.quorum_incident.is_some();
+        let may_page = |it: &ActiveAlert| it.state == State::Suspected || it.quorum_incident.is_some();
         // Check `status` too, because heartbeats from the first release have no `calm` field.
         let is_calm = heartbeat.calm || heartbeat.status == Status::Ok;
         let mut resolved = Vec::new();

@@ -4,7 +4,6 @@ use tokio::sync::Notify;
 
 use super::runtime::{block_on, stop_signal};
 use crate::present::report::{json, lines};
-use crate::publish::event::heartbeat::ListDetails;
 use crate::shell::cli::{LineFormat, ListenFlags};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
@@ -27,12 +26,12 @@ pub(super) fn run(
         }
     };
     let mut write_error = None;
-    let mut on_event = |reported: ListenEvent<'_>, details: &ListDetails| {
+    let mut on_event = |reported: ListenEvent<'_>| {
         let is_informational = matches!(reported, ListenEvent::Begun { .. } | ListenEvent::First(_));
         if is_informational && quiet {
             return;
         }
-        if let Err(failure) = print(reported, details, flags, out) {
+        if let Err(failure) = print(reported, flags, out) {
             write_error = Some(failure);
         }
         if write_error.is_some() || out.is_closed() {
@@ -41,7 +40,7 @@ pub(super) fn run(
     };
     let count = if flags.once { Some(1) } else { flags.count };
     let options = ListenOptions { count, state: flags.state.map(Into::into), within: flags.within };
-    let end = block_on(listen::listen_with_details(config, &flags.prefix, options, shutdown, &mut on_event))?;
+    let end = block_on(listen::listen(config, &flags.prefix, options, shutdown, &mut on_event))?;
     if let Some(failure) = write_error {
         return Err(failure);
     }
@@ -54,22 +53,17 @@ pub(super) fn run(
     Ok(too_few_alerts.into())
 }
 
-fn print(
-    reported: ListenEvent<'_>,
-    details: &ListDetails,
-    flags: &ListenFlags,
-    out: &mut Out,
-) -> Result<(), Failure> {
+fn print(reported: ListenEvent<'_>, flags: &ListenFlags, out: &mut Out) -> Result<(), Failure> {
     let text = match (reported, flags.format) {
         (ListenEvent::Alert { subject, raw, event }, LineFormat::Json) => {
             lines::heard_as_json(subject, raw, &event)?
         }
         (ListenEvent::Alert { event, .. }, LineFormat::Text) => lines::as_text(&event, out.style()),
         (ListenEvent::Missed { at, subject, incident }, LineFormat::Json) => {
-            lines::missed_with_details_as_json(at, subject, incident, details)?
+            lines::missed_as_json(at, subject, incident)?
         }
         (ListenEvent::Missed { at, incident, .. }, LineFormat::Text) => {
-            lines::missed_with_details_as_text(at, incident, details, out.style())
+            lines::missed_as_text(at, incident, out.style())
         }
         (ListenEvent::Begun { subject, server }, _) => {
             report::note(&format!("listening on {subject} at {server}"));
@@ -81,9 +75,7 @@ fn print(
             return Ok(());
         }
         (ListenEvent::Heartbeat(_), _) if !flags.heartbeats => return Ok(()),
-        (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => {
-            json::document(&details.document(&heartbeat)?, false)?
-        }
+        (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => json::document(&heartbeat, false)?,
         (ListenEvent::Heartbeat(heartbeat), LineFormat::Text) => {
             lines::heartbeat_as_text(&heartbeat, out.style())
         }

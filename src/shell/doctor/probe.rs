@@ -210,8 +210,8 @@ impl Probe {
 
     /// Publishes an event, and waits until the server has accepted it.
     pub(super) async fn publish(&mut self, outgoing: &Outgoing) -> Result<(), String> {
-        let payload = serde_json::to_vec(&outgoing.document()).map_err(|error| error.to_string())?;
-        let (subject, headers) = (outgoing.subject.clone(), header_map(outgoing.sent_headers()));
+        let payload = serde_json::to_vec(&outgoing.event).map_err(|error| error.to_string())?;
+        let (subject, headers) = (outgoing.subject.clone(), header_map(outgoing.header_pairs()));
         let sent =
             self.connection.client.publish_with_headers(subject.clone(), headers, payload.into()).await;
         sent.map_err(|error| error.to_string())?;

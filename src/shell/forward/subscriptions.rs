@@ -12,7 +12,6 @@ use crate::base::rejection::Rejection;
 use crate::doctor::forwarders;
 use crate::doctor::rights::SHIPPED_INBOX;
 use crate::forward::{self, Forward};
-use crate::publish::event::heartbeat::ListDetails;
 use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::log;
@@ -158,8 +157,7 @@ impl Subscriptions {
             FeedMessage::Heartbeat(message) => match read::<Heartbeat>(&message.payload) {
                 Ok(heartbeat) => {
                     is_behind = forward.is_behind(&heartbeat, now);
-                    let details = ListDetails::of_payload(&message.payload);
-                    forward.heartbeat_with_details(&heartbeat, &details, now).iter().for_each(log);
+                    forward.heartbeat(&heartbeat, now).iter().for_each(log);
                 }
                 Err(detail) => unreadable(&message, detail),
             },

@@ -12,7 +12,7 @@ use super::service::history::request;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
-use crate::publish::event::heartbeat::{ActiveIncident, ListDetails};
+use crate::publish::event::heartbeat::ActiveIncident;
 use crate::publish::event::incidents::{Incidents, Missed, Novelty, OtherSender, Quiet};
 use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::publish::history::{HistoryQuery, HistoryReply, IncidentRecord};
@@ -125,18 +125,6 @@ pub async fn listen(
     shutdown: impl Future<Output = ()>,
     emit: &mut dyn FnMut(ListenEvent<'_>),
 ) -> Result<ListenEnd, Failure> {
-    listen_with_details(config, prefix, options, shutdown, &mut |reported, _| emit(reported)).await
-}
-
-/// Like [`listen`], but the callback also receives the heartbeat's JSON fields that the public `Heartbeat`
-/// type lacks.
-pub(crate) async fn listen_with_details(
-    config: &ConnectConfig,
-    prefix: &str,
-    options: ListenOptions,
-    shutdown: impl Future<Output = ()>,
-    report: &mut dyn FnMut(ListenEvent<'_>, &ListDetails),
-) -> Result<ListenEnd, Failure> {
     tokio::pin!(shutdown);
     let clock = Clock::new();
     let link = connect_subscriber(config, Retry::Once, prefix, |_| {}).await?;
@@ -153,12 +141,10 @@ pub(crate) async fn listen_with_details(
         alerts_reported: 0,
         reported_first: false,
     };
-    let none = ListDetails::default();
-    report(ListenEvent::Begun { subject: &alerts_on, server: &client.server_info().server_name }, &none);
+    emit(ListenEvent::Begun { subject: &alerts_on, server: &client.server_info().server_name });
     let over = options.within.map(|within| clock.instant(clock.now().plus(within)));
     while !listener.is_enough() {
         let quiet_at = listener.quiet_at().map(|at| clock.instant(at));
-        let emit = &mut |reported: ListenEvent<'_>| report(reported, &none);
         tokio::select! {
             biased;
             () = &mut shutdown => return Ok(ListenEnd::Stopped),
@@ -166,8 +152,7 @@ pub(crate) async fn listen_with_details(
             Some(message) = alerts.next() => listener.alert(&message, clock.now(), emit),
             Some(message) = heartbeats.next() => {
                 let now = clock.now();
-                let (reported, details) = (heartbeat(&message), ListDetails::of_payload(&message.payload));
-                let emit = &mut |reported: ListenEvent<'_>| report(reported, &details);
+                let reported = heartbeat(&message);
                 if let ListenEvent::Heartbeat(heartbeat) = &reported {
                     let missed = listener.heartbeat(heartbeat, now, emit);
                     let records = if missed.is_empty() { Vec::new() } else { fetch(&mut history, prefix).await };

@@ -23,8 +23,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::base::extended::Extended;
 use crate::base::name::{elided, printable, subject_token};
-use crate::publish::event::Extended;
 use crate::publish::replicated_state::NAME_MAX;
 use crate::shell::clock::Clock;
 use crate::watcher::daemon::Wake;

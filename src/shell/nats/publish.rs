@@ -26,7 +26,6 @@ use tracing::{Instrument, Span};
 
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
-use crate::publish::event::heartbeat::ListDetails;
 use crate::publish::event::{Heartbeat, Outgoing};
 use crate::publish::outbox::Dispatched;
 use crate::shell::clock::Clock;
@@ -60,7 +59,7 @@ pub enum PublisherReport {
 /// The handle of the publishing task. Dropping it ends the task.
 #[derive(Debug)]
 pub struct Publisher {
-    orders: mpsc::Sender<(Order, ListDetails)>,
+    orders: mpsc::Sender<Order>,
     task: JoinHandle<()>,
     lost: Arc<LossCounts>,
 }
@@ -102,17 +101,9 @@ impl Publisher {
     /// Queues an instruction for the publishing task. Returns a failure report if the queue is full or
     /// closed, except for a heartbeat, which is just counted as dropped.
     pub fn order(&self, order: Order) -> Option<DeliveryReport> {
-        self.order_with(order, &ListDetails::default())
-    }
-
-    /// Like [`Self::order`], but a heartbeat also gets the JSON fields in `details`, which the public
-    /// `Heartbeat` type lacks.
-    pub(crate) fn order_with(&self, order: Order, details: &ListDetails) -> Option<DeliveryReport> {
-        let details =
-            if matches!(order, Order::Heartbeat(_)) { details.clone() } else { ListDetails::default() };
-        let error = self.orders.try_send((order, details)).err()?;
+        let error = self.orders.try_send(order).err()?;
         tracing::debug!("the publisher has stopped");
-        match error.into_inner().0 {
+        match error.into_inner() {
             Order::Publish { batch, generation, confirm: false } => {
                 let not_accepted = batch.iter().map(|event| event.place).collect();
                 Some(DeliveryReport::Published(Published {
@@ -169,12 +160,12 @@ struct PublishTask {
     checked_generation: u64,
     has_logged_inbox_denial: bool,
     /// A heartbeat that is waiting for a connection, and when it was queued.
-    heartbeat: Option<(Box<Heartbeat>, ListDetails, Stamp)>,
+    heartbeat: Option<(Box<Heartbeat>, Stamp)>,
     lost: Arc<LossCounts>,
 }
 
 impl PublishTask {
-    async fn run(mut self, mut orders: mpsc::Receiver<(Order, ListDetails)>) {
+    async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -193,7 +184,7 @@ impl PublishTask {
                     self.report(DeliveryReport::Confirmed { generation, passed }).await;
                 }
                 order = orders.recv() => match order {
-                    Some((order, details)) => self.execute(order, &details).await,
+                    Some(order) => self.execute(order).await,
                     None => return,
                 },
                 _ = ticks.tick() => self.check_connection().await,
@@ -275,13 +266,13 @@ impl PublishTask {
         }
     }
 
-    async fn execute(&mut self, order: Order, details: &ListDetails) {
+    async fn execute(&mut self, order: Order) {
         match order {
             Order::Publish { batch, generation, confirm } => self.publish(batch, generation, confirm).await,
             Order::Confirm { generation } => self.confirm(generation).await,
             Order::Store { event, generation } => self.store(*event, generation).await,
             Order::Heartbeat(heartbeat) => {
-                if self.heartbeat.replace((heartbeat, details.clone(), self.clock.now())).is_some() {
+                if self.heartbeat.replace((heartbeat, self.clock.now())).is_some() {
                     self.lose_heartbeat("not connected");
                 }
             }
@@ -360,17 +351,17 @@ impl PublishTask {
     /// is needed during a failover, which ends the current epoch and so produces a heartbeat before the
     /// client has reconnected.
     async fn send_waiting_heartbeat(&mut self) {
-        let Some((heartbeat, details, ordered)) = self.heartbeat.take() else { return };
+        let Some((heartbeat, ordered)) = self.heartbeat.take() else { return };
         match self.connection.client() {
             _ if self.clock.now().since(ordered) > SEND_TIMEOUT => self.lose_heartbeat("not connected"),
-            Some(client) => self.send_heartbeat(&client, &heartbeat, &details).await,
-            None => self.heartbeat = Some((heartbeat, details, ordered)),
+            Some(client) => self.send_heartbeat(&client, &heartbeat).await,
+            None => self.heartbeat = Some((heartbeat, ordered)),
         }
     }
 
-    async fn send_heartbeat(&self, client: &Client, heartbeat: &Heartbeat, details: &ListDetails) {
-        let payload = match details.document(heartbeat) {
-            Ok(document) => document.get().to_owned(),
+    async fn send_heartbeat(&self, client: &Client, heartbeat: &Heartbeat) {
+        let payload = match serde_json::to_vec(heartbeat) {
+            Ok(payload) => payload,
             Err(error) => return self.lose_heartbeat(&error.to_string()),
         };
         let headers = header_map([

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::effect::{AlertLink, DeliveryReport, Effect, Line, LinkNews, Order, Published, Stored};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
-use crate::publish::event::heartbeat::ListDetails;
+use crate::publish::event::fit_heartbeat;
 use crate::publish::event::{Fit, Heartbeat, Outgoing, fit_to, header_bytes};
 use crate::publish::outbox::{Dispatched, Outbox};
 
@@ -388,17 +388,7 @@ impl Dispatcher {
     }
 
     /// Completes a heartbeat with the delivery counts. Returns `None` if it cannot be sent.
-    pub fn heartbeat(&self, heartbeat: Heartbeat, now: Stamp) -> Option<Effect> {
-        self.heartbeat_with(heartbeat, &mut ListDetails::default(), now)
-    }
-
-    /// Like [`Self::heartbeat`], but also truncates `details` so that both fit into one message.
-    pub(super) fn heartbeat_with(
-        &self,
-        mut heartbeat: Heartbeat,
-        details: &mut ListDetails,
-        now: Stamp,
-    ) -> Option<Effect> {
+    pub(super) fn heartbeat(&self, mut heartbeat: Heartbeat, now: Stamp) -> Option<Effect> {
         if !self.connection.up || !self.heartbeats.may_publish(now) {
             return None;
         }
@@ -409,7 +399,7 @@ impl Dispatcher {
         let headers = [("Content-Type", "application/json"), ("Metawatch-Summary", summary.as_str())];
         // Ignore the result. If the heartbeat still doesn't fit, the NATS client rejects it, and we have
         // already logged that `max_payload` is too small.
-        details.fit(&mut heartbeat, header_bytes(headers.into_iter()), self.connection.max_payload);
+        fit_heartbeat(&mut heartbeat, header_bytes(headers.into_iter()), self.connection.max_payload);
         Some(Effect::Deliver(Order::Heartbeat(Box::new(heartbeat))))
     }
 

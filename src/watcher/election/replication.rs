@@ -15,9 +15,9 @@ use super::aux_state::{AuxState, AuxStates};
 use super::chunk::{Chunk, Reassembled, Reassembly, TooLarge, split_state};
 use super::message::{PeerMessage, StateRequest};
 use super::timing::Timing;
+use crate::base::extended::Extended;
 use crate::base::stamp::{Stamp, between};
 use crate::observe::view::{HistoryTimes, SavedHistory};
-use crate::publish::event::Extended;
 use crate::publish::replicated_state::{COUNT_MAX, ReplicatedState, StateVersion};
 
 /// The maximum number of diverged states that can wait to be merged.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::message::WATCHERS_MAX;
 use super::{Audience, Chunk, Election, MESSAGE_VERSION, PeerMessage, Role, TooLarge, UNMERGED_UNITS};
+use crate::base::extended::Extended;
 use crate::base::stamp::{Stamp, millis};
-use crate::publish::event::Extended;
 use crate::publish::replicated_state::{ReplicatedState, StateVersion};
 
 impl Election {

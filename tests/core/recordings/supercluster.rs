@@ -13,7 +13,7 @@ fn notifications(recording: &str) -> impl Fn(&str) -> Vec<Value> {
     let text = read(&path(&format!("recordings/{recording}.ndjson.gz")));
     let events = play_lines(&lines(&text), Duration::from_secs(2)).into_iter().flat_map(|epoch| epoch.events);
     let firing = events.filter(|it| it.event.state == State::Firing);
-    let firing: Vec<Value> = firing.map(|it| json!(it.document())).collect();
+    let firing: Vec<Value> = firing.map(|it| json!(it.event)).collect();
     move |server| firing.iter().filter(|event| event["peer"]["name"] == server).cloned().collect()
 }
 

@@ -33,7 +33,7 @@ const REPORTED_BYTES_MAX: usize = 300_000;
 /// Returns two copies of the event, one with the long description as its summary and one unchanged, so that
 /// both texts are checked for contradictions.
 fn both_forms(outgoing: &Outgoing) -> [AlertEvent; 2] {
-    [with_full_summary(outgoing.document()), outgoing.event.clone()]
+    [with_full_summary(&outgoing.event), outgoing.event.clone()]
 }
 
 fn scenarios() -> Vec<Input> {

@@ -129,15 +129,11 @@ impl Story {
     ) {
         match message {
             Message::Event(outgoing) => {
-                forward.handle_event(
-                    &outgoing.event,
-                    &serde_json::to_string(&outgoing.document()).unwrap(),
-                    now,
-                );
+                forward.handle_event(&outgoing.event, &serde_json::to_string(&outgoing.event).unwrap(), now);
             }
             Message::Heartbeat(heartbeat) => {
                 let (is_behind, node) = (forward.is_behind(&heartbeat, now), &self.nodes[from]);
-                forward.heartbeat_with_details(&heartbeat, node.daemon.list_details(), now);
+                forward.heartbeat(&heartbeat, now);
                 if is_behind && node.is_responsive() {
                     let history =
                         node.daemon.history(&forward.query(now), usize::MAX, stamp(self.now, node.skew));

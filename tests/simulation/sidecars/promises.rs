@@ -106,7 +106,7 @@ pub(super) fn impact(trial: &Trial) -> Verdict {
         events.retain(|(at, outgoing)| outage.time.contains(at) && outgoing.event.state == State::Firing);
         for (at, outgoing) in events {
             let published =
-                outgoing.details().impact.filter(|impact| impact.complete).map(|impact| impact.streams);
+                outgoing.event.impact.clone().filter(|impact| impact.complete).map(|impact| impact.streams);
             let is_right = published.map_or(!is_listed, |published| published == truth);
             ensure(is_right, || format!("impact: {published:?} at {at} ms, but it is {truth:?}"))?;
         }
@@ -156,7 +156,7 @@ pub(super) fn postmortem(trial: &Trial) -> Verdict {
         };
         let (truth, is_listed) = true_impact(trial, outage);
         let impact = record.impact_of(period).filter(|it| it.complete).map(|it| it.streams);
-        let catch_up = events.last().and_then(|(_, last)| last.details().catch_up);
+        let catch_up = events.last().and_then(|(_, last)| last.event.catch_up.clone());
         let facts = [
             ("start", is_near(&period.since, outage.time.start)),
             ("end", period.ended.as_ref().is_some_and(|ended| is_near(ended, outage.time.end))),

@@ -298,7 +298,7 @@ impl Story {
         }
         let now = stamp(self.now, node.skew);
         let outputs = node.daemon.process(wake, now);
-        self.digest.add_outputs(self.now, &node.daemon, &outputs);
+        self.digest.add_outputs(self.now, &outputs);
         node.wake_at = node.daemon.next_wake(now);
         for effect in outputs {
             self.carry_out(who, effect, now);

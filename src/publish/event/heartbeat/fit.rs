@@ -1,50 +1,39 @@
 //! Truncates a heartbeat to fit the server's `max_payload`.
 
-use super::{Heartbeat, ListDetails};
-use crate::publish::event::truncate::{Fit, TruncatableField, shortened};
+use super::Heartbeat;
+use crate::publish::event::truncate::{Fit, TruncatableField, bytes, shortened};
 
 /// Shortens a heartbeat to `limit` bytes. `headers` is the size of its headers in bytes.
-pub fn fit_heartbeat(heartbeat: &mut Heartbeat, headers: usize, limit: usize) -> Fit {
-    ListDetails::default().fit(heartbeat, headers, limit)
+pub(crate) fn fit_heartbeat(heartbeat: &mut Heartbeat, headers: usize, limit: usize) -> Fit {
+    let size = |heartbeat: &Heartbeat| headers + bytes(heartbeat);
+    if size(heartbeat) <= limit {
+        return Fit::Whole;
+    }
+    while size(heartbeat) > limit {
+        let Some(name) = drop_entry(heartbeat) else { break };
+        *heartbeat.left_out.entry(name.to_owned()).or_default() += 1;
+    }
+    if size(heartbeat) > limit {
+        heartbeat.summary = shortened(&heartbeat.summary);
+    }
+    if size(heartbeat) > limit { Fit::TooLarge(size(heartbeat)) } else { Fit::Shortened }
 }
 
-impl ListDetails {
-    /// Shortens a heartbeat and these details, so that together they have `limit` bytes at most.
-    pub(crate) fn fit(&mut self, heartbeat: &mut Heartbeat, headers: usize, limit: usize) -> Fit {
-        let bytes = |details: &Self, heartbeat: &Heartbeat| {
-            headers + details.document(heartbeat).map_or(0, |json| json.get().len())
-        };
-        if bytes(self, heartbeat) <= limit {
-            return Fit::Whole;
-        }
-        while bytes(self, heartbeat) > limit {
-            let Some(name) = self.drop_entry(heartbeat) else { break };
-            *heartbeat.left_out.entry(name.to_owned()).or_default() += 1;
-        }
-        if bytes(self, heartbeat) > limit {
-            heartbeat.summary = shortened(&heartbeat.summary);
-        }
-        let size = bytes(self, heartbeat);
-        if size > limit { Fit::TooLarge(size) } else { Fit::Shortened }
-    }
-
-    /// Removes the least important list entry or alert summary from the heartbeat. Returns the key under
-    /// which `left_out` counts the removal.
-    fn drop_entry(&mut self, heartbeat: &mut Heartbeat) -> Option<&'static str> {
-        let Heartbeat { active, notes, groups, epoch, .. } = heartbeat;
-        let mut lists: [(&str, &mut dyn TruncatableField); 3] =
-            [("notes", notes), ("missing", &mut epoch.missing), ("groups", groups)];
-        // Drop the incidents last, because a subscriber that missed an event depends on this list.
-        (lists.iter_mut().find_map(|(name, list)| list.drop_last().then_some(*name)))
-            .or_else(|| self.drop_last_summary(active).then_some("summaries"))
-            .or_else(|| active.drop_last().then_some("active"))
-    }
+/// Removes the least important list entry or alert summary from the heartbeat. Returns the key under which
+/// `left_out` counts the removal.
+fn drop_entry(heartbeat: &mut Heartbeat) -> Option<&'static str> {
+    let Heartbeat { active, notes, groups, epoch, .. } = heartbeat;
+    let mut lists: [(&str, &mut dyn TruncatableField); 3] =
+        [("notes", notes), ("missing", &mut epoch.missing), ("groups", groups)];
+    // Drop the incidents last, because a subscriber that missed an event depends on this list.
+    (lists.iter_mut().find_map(|(name, list)| list.drop_last().then_some(*name)))
+        .or_else(|| active.iter_mut().rev().find_map(|alert| alert.summary.take()).map(|_| "summaries"))
+        .or_else(|| active.drop_last().then_some("active"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::publish::event::heartbeat::EntryDetails;
 
     fn heartbeat() -> Heartbeat {
         let incident = |check: &str| {
@@ -68,32 +57,17 @@ mod tests {
     /// the incidents.
     #[test]
     fn heartbeat_drops_groups_before_alert_summaries() {
-        let entry = |summary: &str, quorum_incident: Option<&str>| EntryDetails {
-            summary: Some(summary.repeat(9)),
-            quorum_incident: quorum_incident.map(str::to_owned),
-            flaps: None,
-        };
-        let original = ListDetails {
-            entries: [
-                ("META_006", entry("quorum lost", None)),
-                ("META_001", entry(r#""active":[]"#, Some("META_006"))),
-            ]
-            .map(|(incident, entry)| (incident.to_owned(), entry))
-            .into(),
-            credentials_rejected: Some(crate::base::rejection::Rejection::BySome),
-        };
-        let heartbeat = Heartbeat { summary: r#""active":[]"#.to_owned(), ..heartbeat() };
-        let document = original.document(&heartbeat).expect("JSON");
-        assert_eq!(ListDetails::of_payload(document.get().as_bytes()), original);
+        let mut heartbeat = heartbeat();
+        heartbeat.active.iter_mut().for_each(|alert| alert.summary = Some("quorum lost".repeat(9)));
+        heartbeat.active[1].quorum_incident = Some("META_006".to_owned());
         let mut seen = Vec::new();
-        for limit in (0..=document.get().len()).rev().step_by(20) {
-            let (mut details, mut fitted) = (original.clone(), heartbeat.clone());
-            let fit = details.fit(&mut fitted, 0, limit);
-            let document = details.document(&fitted).expect("JSON");
-            assert!(document.get().len() <= limit || matches!(fit, Fit::TooLarge(_)), "{limit}");
-            let sent = ListDetails::of_payload(document.get().as_bytes()).entries;
-            assert!(sent.get("META_001").is_none_or(|entry| entry.quorum_incident.is_some()), "{limit}");
-            let summaries = sent.values().filter(|entry| entry.summary.is_some()).count() as u64;
+        for limit in (0..=bytes(&heartbeat)).rev().step_by(20) {
+            let mut fitted = heartbeat.clone();
+            let fit = fit_heartbeat(&mut fitted, 0, limit);
+            assert!(bytes(&fitted) <= limit || matches!(fit, Fit::TooLarge(_)), "{limit}");
+            let sent = &fitted.active;
+            assert!(sent.get(1).is_none_or(|alert| alert.quorum_incident.is_some()), "{limit}");
+            let summaries = sent.iter().filter(|alert| alert.summary.is_some()).count() as u64;
             assert_eq!(fitted.left_out.get("summaries").copied().unwrap_or(0), 2 - summaries, "{limit}");
             seen.push((!fitted.groups.is_empty(), summaries, sent.len()));
         }

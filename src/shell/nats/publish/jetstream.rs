@@ -38,7 +38,7 @@ fn no_stream(prefix: &str) -> String {
 
 /// Publishes one event, whose subject begins with `prefix`, and waits for its acknowledgement.
 pub(super) async fn store(client: &Client, event: &Outgoing, prefix: &str) -> Stored {
-    let payload = match serde_json::to_vec(&event.document()) {
+    let payload = match serde_json::to_vec(&event.event) {
         Ok(payload) => payload,
         Err(error) => return Stored::Never(error.to_string()),
     };

@@ -18,7 +18,7 @@ pub(super) enum PublishResult {
 }
 
 pub(super) async fn publish(client: &Client, outgoing: &Outgoing) -> PublishResult {
-    let payload = match serde_json::to_vec(&outgoing.document()) {
+    let payload = match serde_json::to_vec(&outgoing.event) {
         Ok(payload) => payload,
         Err(error) => return PublishResult::Never(error.to_string()),
     };
@@ -34,7 +34,7 @@ pub(super) async fn publish(client: &Client, outgoing: &Outgoing) -> PublishResu
 }
 
 pub(super) fn headers_of(outgoing: &Outgoing) -> HeaderMap {
-    header_map(outgoing.sent_headers())
+    header_map(outgoing.header_pairs())
 }
 
 /// Builds a header map. Line breaks in values become spaces, because such a value cannot be sent.

@@ -95,7 +95,7 @@ impl Watcher {
             let gathered =
                 self.cluster.epoch(|number, now, timeout| self.pipeline.plan(number, now, timeout));
             let (step, now) = (self.pipeline.step(&gathered), self.cluster.now);
-            events.extend(step.events.iter().map(|event| json!(event.document())));
+            events.extend(step.events.iter().map(|event| json!(event.event)));
             if let Some(round) = self.pipeline.keeper().due_health_round(&step.view, now) {
                 let answer = |it: &TargetServer| {
                     (it.run.clone(), HealthResponse { check: self.health(it), took: Duration::ZERO })

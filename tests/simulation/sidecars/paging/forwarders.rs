@@ -168,10 +168,10 @@ impl Site {
         for envelope in &envelopes {
             match &*envelope.message {
                 Message::Event(event, payload) => drop(process.forward.handle_event(event, payload, now)),
-                Message::Heartbeat(heartbeat, details) => {
+                Message::Heartbeat(heartbeat) => {
                     process.last_heartbeat_at = self.story.now;
                     let is_behind = process.forward.is_behind(heartbeat, now);
-                    process.forward.heartbeat_with_details(heartbeat, details, now);
+                    process.forward.heartbeat(heartbeat, now);
                     if is_behind {
                         self.query_history(host, process);
                     }

@@ -161,7 +161,7 @@ impl Judge {
         let Some(listener) = self.listeners.get_mut(&host) else { return };
         let pages =
             |state: State, severity: Severity| state == State::Firing && severity == Severity::Critical;
-        if let Message::Heartbeat(heartbeat, _) = message {
+        if let Message::Heartbeat(heartbeat) = message {
             let critical = heartbeat.active.iter().filter(|it| pages(it.state, it.severity));
             listener.listed = critical.map(|it| (it.check.clone(), it.name.clone())).collect();
             let silence = now - listener.last_heartbeat_at.replace(now).unwrap_or(listener.started);
@@ -185,7 +185,7 @@ impl Judge {
                     let peer = event.peer.as_ref().map_or("", |peer| &peer.id);
                     pages(event.state, event.severity) && subject.is_named_by(&event.check, peer)
                 }
-                Message::Heartbeat(heartbeat, _) => {
+                Message::Heartbeat(heartbeat) => {
                     let mut critical = heartbeat.active.iter().filter(|it| pages(it.state, it.severity));
                     now >= fault.since + LISTED_AFTER
                         && critical.any(|it| subject.is_named_by(&it.check, &it.name))

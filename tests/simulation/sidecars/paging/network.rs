@@ -8,7 +8,6 @@ use super::faults::Fault;
 use super::leaves::LeafServer;
 use super::servers::Servers;
 use super::site::Site;
-use crate::publish::event::heartbeat::ListDetails;
 use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::simulation::virtual_system::system::Process;
 use crate::watcher::election::{Audience, PeerMessage};
@@ -21,7 +20,7 @@ const DIALS_AFTER: i64 = 200;
 pub(super) enum Message {
     /// An alert event, both parsed and as JSON.
     Event(Box<AlertEvent>, String),
-    Heartbeat(Box<Heartbeat>, ListDetails),
+    Heartbeat(Box<Heartbeat>),
     Peer(Box<PeerMessage>),
     /// The subject and payload of a server's system event.
     Announcement(String, String),

@@ -12,7 +12,6 @@ use crate::observe::epoch::{Ended, Epoch, EpochInput, LastReplies, Plan};
 use crate::observe::inventory::InventoryRefresh;
 use crate::pipeline::FollowUp;
 use crate::publish::event::Heartbeat;
-use crate::publish::event::heartbeat::ListDetails;
 use crate::simulation::virtual_system::replies::Replies;
 use crate::watcher::daemon::{AlertLink, DeliveryReport, EpochEnd, LinkNews, Wake};
 use crate::watcher::election::PeerMessage;
@@ -68,9 +67,7 @@ impl Site {
         for envelope in self.watchers[host].connection.receive(&view) {
             match &*envelope.message {
                 Message::Peer(message) => from_peers.push((**message).clone()),
-                Message::Heartbeat(it, _) => {
-                    self.story.wake(host, Wake::Heartbeat(it.monitor.instance.clone()))
-                }
+                Message::Heartbeat(it) => self.story.wake(host, Wake::Heartbeat(it.monitor.instance.clone())),
                 Message::Announcement(subject, payload) => {
                     self.story.run_task(host, Pending::Announcement(subject.clone(), payload.clone()));
                 }
@@ -197,13 +194,12 @@ impl Site {
                 messages.extend(batch.into_iter().map(|message| self.peer_message(host, message)));
                 self.story.wake(host, Wake::SentToPeers(via.is_some()));
             } else if let Pending::Heartbeat(heartbeat) = pending {
-                let details = self.story.nodes[host].daemon.list_details().clone();
-                self.note_listing(host, &heartbeat, &details);
-                messages.push(Message::Heartbeat(heartbeat, details));
+                self.note_listing(host, &heartbeat);
+                messages.push(Message::Heartbeat(heartbeat));
             } else {
                 self.story.run_task(host, pending);
                 for (.., outgoing) in std::mem::take(&mut self.story.arrived) {
-                    let payload = serde_json::to_string(&outgoing.document()).unwrap();
+                    let payload = serde_json::to_string(&outgoing.event).unwrap();
                     let event = outgoing.event;
                     let (state, severity) = (event.state.as_str(), event.severity.as_str());
                     let part =
@@ -224,12 +220,11 @@ impl Site {
     }
 
     /// Logs the contents of a heartbeat if they differ from the same watcher's previous heartbeat.
-    fn note_listing(&mut self, host: usize, heartbeat: &Heartbeat, details: &ListDetails) {
+    fn note_listing(&mut self, host: usize, heartbeat: &Heartbeat) {
         let mut listing =
             format!("{:?}", Vec::from_iter(heartbeat.groups.iter().map(|group| group.answering)));
         for it in &heartbeat.active {
-            let is_part =
-                details.entries.get(&it.incident).is_some_and(|entry| entry.quorum_incident.is_some());
+            let is_part = it.quorum_incident.is_some();
             let (state, part) = (it.state.as_str(), if is_part { " (part)" } else { "" });
             listing += &format!(", {} {} {:.4}.{} {state}{part}", it.check, it.name, it.incident, it.seq);
         }

@@ -42,8 +42,7 @@ fn second_resolved_event_is_sent_once_peer_catches_up() {
         let (ended, mut history) = (resolution["timestamp"].clone(), IncidentLog::default());
         events.push(last.clone());
         for event in events {
-            let (public, details) = (serde_json::from_value(event.clone()), serde_json::from_value(event));
-            history.record(&Outgoing::new(String::new(), public.unwrap(), details.unwrap()));
+            history.record(&Outgoing::new(String::new(), serde_json::from_value(event).unwrap()));
         }
         let reply =
             json!(history.reply_to(&HistoryQuery::default(), 1 << 20, None, watcher.cluster.now).unwrap());
@@ -126,10 +125,8 @@ fn catch_up_event_is_not_sent_on_critical_subject() {
     watcher.cluster.changes.clear();
     events.extend(watcher.run(60));
     let is_copied = |event: &Value| {
-        let (public, details) =
-            (serde_json::from_value(event.clone()), serde_json::from_value(event.clone()));
         let subject = "m.alert.META_001.default.s3.resolved".to_owned();
-        Outgoing::new(subject, public.unwrap(), details.unwrap()).critical_copy().is_some()
+        Outgoing::new(subject, serde_json::from_value(event.clone()).unwrap()).critical_copy().is_some()
     };
     let resolutions = events.iter().filter(|event| event["state"] == "resolved");
     assert_eq!(resolutions.map(is_copied).collect::<Vec<_>>(), [true, false]);

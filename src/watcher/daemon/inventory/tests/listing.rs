@@ -7,9 +7,10 @@ use crate::watcher::daemon::listing::ListedSummaries;
 fn epoch(watcher: &mut Watcher, summaries: &mut ListedSummaries) -> (Vec<Value>, Vec<Value>) {
     let gathered = watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
     let step = watcher.pipeline.step(&gathered);
-    let heartbeat = summaries.details(&watcher.pipeline, &step).document(&step.heartbeat).unwrap();
-    let heartbeat: Value = serde_json::from_str(heartbeat.get()).unwrap();
-    let events = step.events.iter().map(|event| json!(event.document())).collect();
+    let mut heartbeat = step.heartbeat.clone();
+    summaries.complete(&mut heartbeat.active, &watcher.pipeline, &step);
+    let heartbeat = json!(heartbeat);
+    let events = step.events.iter().map(|event| json!(event.event)).collect();
     (events, heartbeat["active"].as_array().unwrap().clone())
 }
 
