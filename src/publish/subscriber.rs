@@ -26,6 +26,7 @@ use super::event::{self, AlertEvent};
 pub use crate::decide::alert::{Reason, State};
 pub use crate::decide::catch_up::{CatchUp, CatchUpState};
 pub use crate::decide::check::{CauseKind, Grounds, Severity};
+pub use crate::decide::diagnosis::Diagnosis;
 pub use crate::decide::impact::{AffectedAsset, AssetImpact, ImpactCounts};
 pub use crate::observe::replication::Availability;
 pub use pager::{PageChange, Pager};

@@ -80,7 +80,7 @@ fn this_program() -> String {
 
 fn failed(error: io::Error) -> Failure {
     match error.downcast() {
-        Ok(binary::NoServer(failure)) => failure,
+        Ok(binary::NoServer { reason, hint }) => Failure::new(FailureKind::Io, reason, hint),
         Err(error) => Failure::new(
             FailureKind::Io,
             error.to_string(),

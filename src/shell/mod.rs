@@ -50,3 +50,7 @@ pub use crate::compat::shell::from;
 #[doc(hidden)]
 #[expect(deprecated, reason = "this keeps the earlier path")]
 pub use crate::compat::shell::{ask, look, place, state, verdict};
+
+#[path = "../../tests/shell/mod.rs"]
+#[cfg(all(test, unix, feature = "cli"))]
+mod tests;

@@ -6,9 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use metawatch::alert::State;
-use metawatch::check::Severity;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{Severity, State, Status};
 
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Seen, Watch, Watching};
@@ -130,7 +128,7 @@ fn resolved_twice(seen: &[Seen]) -> usize {
 fn sidecar(scene: &Scene, metawatch: &Path, number: usize, record: Option<&Path>) -> io::Result<Sidecar> {
     let record = record.map(|file| file.display().to_string());
     let mut more: Vec<&str> = record.iter().flat_map(|file| ["--record", file.as_str()]).collect();
-    let repeated = tools::flags_for_repeated_faults();
+    let repeated = tools::flags_for_repeated_faults(metawatch)?;
     more.extend(repeated.iter().map(String::as_str));
     let names = scene.cluster.names();
     let urls: Vec<_> =

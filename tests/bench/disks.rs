@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use std::{fs, os};
 
 use futures_util::future::try_join_all;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::Status;
 use serde_json::json;
 use tokio::time::sleep;
 

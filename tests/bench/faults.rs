@@ -9,8 +9,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use metawatch::alert::State;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{State, Status};
 
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::tiny_disk::can_mount;
@@ -348,7 +347,8 @@ async fn measure(fault: Fault, rounds: usize, nats: Option<&Path>) -> io::Result
 }
 
 fn start_watcher(fault: Fault, cluster: &Cluster, servers: &str) -> io::Result<Sidecar> {
-    let (interval, repeated) = (format!("{}s", INTERVAL.as_secs()), tools::flags_for_repeated_faults());
+    let (interval, repeated) =
+        (format!("{}s", INTERVAL.as_secs()), tools::flags_for_repeated_faults(&tools::metawatch()?)?);
     let mut flags = vec!["--interval", &interval];
     flags.extend(repeated.iter().map(String::as_str));
     if fault == Fault::KillSeenByJszAlone {

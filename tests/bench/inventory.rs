@@ -7,12 +7,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
-use metawatch::name::PeerId;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::assets::{Events, client_of, gate, run_json, run_program_json, sidecars, start, until};
 use crate::cluster::application::{Application, assets};
+use crate::cluster::peer_id;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout};
 use crate::figures::{Samples, print_line, progress};
@@ -207,9 +207,10 @@ async fn real(version: &str, percent: usize) -> io::Result<String> {
 /// Returns a simulated server's two `JSZ` replies: a short one, and a gzipped one that lists its streams and
 /// consumers.
 fn replies(name: &str, streams: usize) -> io::Result<(String, Vec<u8>)> {
-    let row = |other| json!({"name": other, "peer": PeerId::of_server(other), "current": true, "active": 1_000_000});
+    let row = |other| json!({"name": other, "peer": peer_id(other), "current": true, "active": 1_000_000});
     let rows: Vec<Value> = SERVERS.into_iter().filter(|other| *other != name).map(row).collect();
-    let cluster = json!({"name": "c", "leader": "s1", "peer": PeerId::of_server("s1"), "replicas": rows, "cluster_size": 3});
+    let cluster =
+        json!({"name": "c", "leader": "s1", "peer": peer_id("s1"), "replicas": rows, "cluster_size": 3});
     let short = json!({"server": {"name": name, "id": format!("N{name}"), "cluster": "c", "ver": "2.15.1", "jetstream": true},
         "data": {"streams": streams, "consumers": streams, "meta_cluster": cluster, "account_details": []}})
     .to_string();

@@ -10,7 +10,7 @@ mod alertmanagers;
 mod assets;
 mod authentications;
 mod churn;
-#[expect(unreachable_pub, dead_code, reason = "the tests use the rest of the harness")]
+#[expect(unreachable_pub, dead_code, unused_imports, reason = "the tests use the rest of the harness")]
 #[path = "../support/cluster/mod.rs"]
 mod cluster;
 mod disks;

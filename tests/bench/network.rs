@@ -123,7 +123,7 @@ impl Tally {
 
 /// Injects the faults in a random order, prints a table, and fails if any was reported wrongly.
 pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
-    let server = metawatch::shell::demo::binary::nats_server(plan.version)?;
+    let server = crate::cluster::binary::nats_server(plan.version)?;
     if !hosts::is_isolated()? {
         return hosts::run_isolated().await;
     }

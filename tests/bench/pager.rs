@@ -4,7 +4,6 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use metawatch::shell::demo::process::free_port;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -14,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::LONG;
+use crate::cluster::process::free_port;
 use crate::tools::{Tool, on_path};
 
 pub(crate) const CONFIGURATION: &str = include_str!("../../examples/deploy/alertmanager.yml");

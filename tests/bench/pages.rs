@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::Status;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Child;
 use tokio::task::JoinSet;

@@ -4,9 +4,9 @@
 use std::path::Path;
 use std::{fs, io};
 
-use metawatch::shell::demo::process::free_port;
 use tokio::process::Child;
 
+use crate::cluster::process::free_port;
 use crate::tools::{Tool, on_path};
 
 /// Which components page for an offline server.

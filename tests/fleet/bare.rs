@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_nats::{Client, Subscriber};
 use futures_util::StreamExt;
+use serde::de::IgnoredAny;
 
 const REQUEST: &str = "$SYS.REQ.SERVER.PING.JSZ";
 
@@ -13,8 +14,8 @@ const REQUEST: &str = "$SYS.REQ.SERVER.PING.JSZ";
 pub(crate) type ReplyHandler = fn(&[u8]) -> bool;
 /// A handler that counts every reply without parsing it.
 pub(crate) const DROP: ReplyHandler = |_| true;
-/// Decodes the fields that metawatch uses with `serde_json`, and keeps nothing.
-pub(crate) const DECODE: ReplyHandler = |payload| metawatch::wire::decode_jsz(payload).is_ok();
+/// Parses the JSON with `serde_json`, and keeps none of its values.
+pub(crate) const PARSE: ReplyHandler = |payload| serde_json::from_slice::<IgnoredAny>(payload).is_ok();
 
 async fn connect(url: &str) -> io::Result<Client> {
     let options = async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());

@@ -136,7 +136,7 @@ fn main() -> io::Result<()> {
     {
         match command.as_str() {
             "bare-once" => return runtime.block_on(bare::once(url, count, bare::DROP)),
-            "decode-once" => return runtime.block_on(bare::once(url, count, bare::DECODE)),
+            "parse-once" => return runtime.block_on(bare::once(url, count, bare::PARSE)),
             "bare-again" => return runtime.block_on(bare::again(url, count, Duration::from_secs(2))),
             _ => {}
         }

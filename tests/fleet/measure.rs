@@ -133,7 +133,7 @@ async fn check(real: &RealServer, shape: &Shape, plan: &Plan) -> io::Result<Vec<
     let (own, count) = (std::env::current_exe()?, expected_replies(shape).to_string());
     let mut programs = vec![
         Tool::new("bare client", &own, &["bare-once", &url, &count]),
-        Tool::new("bare client that decodes", &own, &["decode-once", &url, &count]),
+        Tool::new("bare client that parses JSON", &own, &["parse-once", &url, &count]),
         Tool::new("metawatch check", &tools::metawatch()?, &[&["check", "--quiet"][..], &flags].concat()),
     ];
     if let Some(nats) = &plan.nats {

@@ -1,6 +1,6 @@
 //! Generates the replies of simulated servers, in the format that real servers use.
 
-use metawatch::name::PeerId;
+use crate::cluster::peer_id;
 
 /// The size and structure of a simulated NATS system.
 #[derive(Clone, Debug)]
@@ -182,7 +182,7 @@ impl Server<'_> {
 
     fn rows(&self) -> String {
         let row = |other: usize| {
-            let (name, peer) = (name(other), PeerId::of_server(&name(other)));
+            let (name, peer) = (name(other), peer_id(&name(other)));
             let contact = match (self.leads(), self.dead[other]) {
                 (true, true) => r#""current":false,"offline":true,"active":171555333222"#.to_owned(),
                 (false, true) => r#""current":false,"offline":true,"active":0"#.to_owned(),
@@ -198,7 +198,7 @@ impl Server<'_> {
     fn jsz(&self) -> String {
         let (header, id, group, size) = (self.header(), self.id(), self.group(), self.peers().len());
         let leader = name(self.peers().start);
-        let peer = PeerId::of_server(&leader);
+        let peer = peer_id(&leader);
         let lists = (self.leads() || self.followers_list_peers()) && size > 1;
         let rows = if lists { self.rows() } else { String::new() };
         let quorum = if self.followers_list_peers() {

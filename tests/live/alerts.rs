@@ -1,13 +1,11 @@
 //! Tests the events that a subscriber receives when a server stops, returns or is removed.
 
 use futures_util::StreamExt;
-use metawatch::alert::{Reason, State};
-use metawatch::check::{CauseKind, Grounds};
-use metawatch::event::AlertEvent;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{CauseKind, Event, Grounds, Reason, State, Status};
 
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, Mode, User, tested_version};
+use crate::fixtures::program::run;
 use crate::fixtures::three;
 
 #[tokio::test]
@@ -31,7 +29,7 @@ async fn alert_reaches_reconnecting_subscriber() {
     let reported = async {
         loop {
             let message = alerts.next().await.unwrap();
-            let event: AlertEvent = serde_json::from_slice(&message.payload).unwrap();
+            let event: Event = serde_json::from_slice(&message.payload).unwrap();
             if event.id == firing.event.id {
                 return;
             }
@@ -155,14 +153,10 @@ async fn reports_missing_permissions_or_wrong_account() {
         assert_eq!(heartbeat.epoch.ended, "denied", "{user}: {heartbeat:?}");
         assert_eq!(watch.stop().await.len(), 0);
     }
-    let connection = cluster.connection(&Watching { user: "app", ..Watching::default() }).unwrap();
-    let observation = metawatch::shell::one_shot::observe(
-        &connection,
-        crate::cluster::watch::settings(std::time::Duration::from_secs(1)),
-        metawatch::shell::one_shot::ObserveUntil::Once,
-    );
-    let failure = observation.await.expect_err("the account APP is not the system account");
-    assert_eq!(failure.kind(), metawatch::shell::failure::FailureKind::NotSystemAccount, "{failure}");
+    let output =
+        run(&["view", "--once", "--user", "app", "--password", "app", "--server", &cluster.urls()], "");
+    assert_eq!(output.code, Some(1), "{output:?}");
+    assert!(output.err.contains("this user is not in the system account"), "{output:?}");
 }
 
 #[tokio::test]

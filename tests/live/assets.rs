@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::Status;
 use nkeys::KeyPair;
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -219,7 +219,7 @@ async fn ok_to_stop_shows_account_nkey_and_name() {
     let operator = KeyPair::new_operator();
     let signed = |issuer: &KeyPair, subject: &KeyPair, name: &str, mut nats: Value| {
         nats["version"] = 2.into();
-        super::connect::jwt(issuer, subject, name, nats, 0)
+        crate::fixtures::operator::jwt(issuer, subject, name, nats, 0)
     };
     let [(system, system_jwt, admin), (shop, shop_jwt, user)] = [("SYS", 0), ("Shop", -1)].map(|(name, room)| {
         let (account, user) = (KeyPair::new_account(), KeyPair::new_user());

@@ -3,21 +3,15 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use metawatch::alert::State;
-use metawatch::check::{CHECKS, CauseKind, Severity};
-use metawatch::diagnosis::Diagnosis;
-use metawatch::event::heartbeat::Status;
-use metawatch::event::{AlertEvent, Outgoing};
-use metawatch::rules::{Limits, Rules};
+use metawatch::subscriber::{CauseKind, Diagnosis, Event, Severity, State, Status};
 
 use crate::cluster::watch::{Seen, Watch, Watching};
 use crate::cluster::{Cluster, Layout, tested_version};
 use crate::fixtures::{in_time, three};
 
-/// Returns watcher options that enable every check, with these thresholds.
-fn all(limits: Limits) -> Watching {
-    let checks = Some(CHECKS.iter().map(|check| check.code).collect());
-    Watching { rules: Rules { checks, limits, ..Rules::default() }, ..Watching::default() }
+/// Returns watcher options that enable every check.
+fn all() -> Watching {
+    Watching { flags: "--checks all", ..Watching::default() }
 }
 
 async fn expect(watch: &mut Watch, check: &str, state: State) -> Seen {
@@ -39,8 +33,8 @@ async fn storage_alert_escalates_to_critical() {
     admin.flush().await.unwrap();
     // The storage limits are percentages of 256 MB, so the alert is a warning from 7.7 MB, and critical from
     // 12.8 MB.
-    let limits = Limits { assets: 2, storage_warning: 3, storage_critical: 5, ..Limits::default() };
-    let mut watch = cluster.watch(all(limits)).await.unwrap();
+    let flags = "--checks all --max-assets 2 --storage-warning 3 --storage-critical 5";
+    let mut watch = cluster.watch(Watching { flags, ..Watching::default() }).await.unwrap();
     watch.expect_status(Status::Ok).await;
     let app = cluster.client("app").await.unwrap();
     let create = r#"{"name":"S","subjects":["s"],"num_replicas":3,"storage":"file"}"#;
@@ -55,11 +49,14 @@ async fn storage_alert_escalates_to_critical() {
     };
     store(19).await;
     let warned = expect(&mut watch, "SERVER_019", State::Firing).await.event;
-    assert_eq!((warned.severity, warned.cause.unwrap().kind), (Severity::Warning, CauseKind::StorageFilling));
+    assert_eq!(
+        (warned.severity, warned.cause.as_ref().unwrap().kind),
+        (Severity::Warning, CauseKind::StorageFilling)
+    );
     let calm = watch.expect_heartbeat("calm", |heartbeat| heartbeat.calm).await;
     assert_eq!(calm.status, Status::Alerting);
     store(14).await;
-    let worse = |event: &AlertEvent| event.check == "SERVER_019" && event.severity == Severity::Critical;
+    let worse = |event: &Event| event.check == "SERVER_019" && event.severity == Severity::Critical;
     let worse = watch.expect("a critical storage", worse).await;
     assert!(
         worse.event.seq > 1 && worse.event.summary.contains("of its JetStream storage limit"),
@@ -67,13 +64,13 @@ async fn storage_alert_escalates_to_critical() {
     );
     watch.expect_heartbeat("no calm", |heartbeat| !heartbeat.calm).await;
     let copy = in_time("the critical copy", critical.next()).await.unwrap();
-    let copied: AlertEvent = serde_json::from_slice(&copy.payload).unwrap();
-    let original = Outgoing { subject: worse.subject.clone(), headers: Vec::new(), event: copied.clone() };
+    let copied: Event = serde_json::from_slice(&copy.payload).unwrap();
     assert_eq!(copied.severity, Severity::Critical);
     assert!(copy.subject.starts_with("metawatch.critical.SERVER_019.default."), "{}", copy.subject);
-    assert_eq!(original.critical_copy().map(|copy| copy.event), Some(copied));
+    assert_eq!(copy.subject.as_str(), worse.subject.replace(".alert.", ".critical."));
+    assert_eq!(copied, worse.event);
     api_request(&app, "$JS.API.STREAM.DELETE.S", "").await;
-    let over = |event: &AlertEvent| worse.event.incident == event.incident && event.state == State::Resolved;
+    let over = |event: &Event| worse.event.incident == event.incident && event.state == State::Resolved;
     let over = watch.expect("room in the storage", over).await;
     assert_eq!(over.event.severity, Severity::Critical);
     watch.expect_status(Status::Ok).await;
@@ -81,7 +78,7 @@ async fn storage_alert_escalates_to_critical() {
     let mut open = 1;
     while open > 0 {
         let copy = tokio::time::timeout(Duration::from_secs(30), critical.next()).await.unwrap().unwrap();
-        let event: AlertEvent = serde_json::from_slice(&copy.payload).unwrap();
+        let event: Event = serde_json::from_slice(&copy.payload).unwrap();
         match event.state {
             State::Resolved => open -= 1,
             State::Firing | State::Suspected => open += 1,
@@ -124,7 +121,7 @@ async fn optional_checks_fire_only_when_enabled() {
     let reported = usual.stop().await;
     assert!(reported.iter().all(|seen| seen.event.check == "META_001"), "{reported:?}");
 
-    let mut watch = cluster.watch(all(Limits::default())).await.unwrap();
+    let mut watch = cluster.watch(all()).await.unwrap();
     watch.expect_status(Status::Ok).await;
     for _ in 0..2 {
         change_leader(&cluster).await;
@@ -134,8 +131,8 @@ async fn optional_checks_fire_only_when_enabled() {
     let flapping = expect(&mut watch, "META_003", State::Firing).await.event;
     assert_eq!(flapping.measure.map(|measure| measure.value), Some(2), "{flapping:?}");
     if tested_version().is_none_or(|version| version != "2.10.25") {
-        let diagnosed = |event: &AlertEvent| event.check == "META_003" && !event.diagnosis.is_empty();
-        let diagnosed = watch.expect("the terms", diagnosed).await.event.diagnosis;
+        let diagnosed = |event: &Event| event.check == "META_003" && !event.diagnosis.is_empty();
+        let diagnosed = watch.expect("the terms", diagnosed).await.event.diagnosis.clone();
         let leads = |diagnosis: &Diagnosis| {
             diagnosis.asked == "RAFTZ" && diagnosis.says.starts_with("leads in term ")
         };
@@ -145,7 +142,7 @@ async fn optional_checks_fire_only_when_enabled() {
     cluster.kill(&follower).unwrap();
     cluster.boot(&follower).unwrap();
     let restarted = expect(&mut watch, "SERVER_008", State::Firing).await.event;
-    assert_eq!(restarted.peer.and_then(|peer| peer.name), Some(follower.clone()));
+    assert_eq!(restarted.peer.clone().and_then(|peer| peer.name), Some(follower.clone()));
     cluster.wait_until_healthy().await.unwrap();
     cluster.stop(&follower).await.unwrap();
     watch.expect_peer(&follower, State::Firing).await;
@@ -153,7 +150,7 @@ async fn optional_checks_fire_only_when_enabled() {
     let smaller = expect(&mut watch, "META_007", State::Firing).await.event;
     let caution = "Don't start or reconnect it with its old store";
     assert_eq!(smaller.summary, format!("c1: {follower} was removed from the meta group. {caution}."));
-    let because = smaller.cause.unwrap().because;
+    let because = smaller.cause.clone().unwrap().because;
     assert_eq!(because, [format!("{follower} was removed while it was down")]);
     watch.stop().await;
 }
@@ -162,15 +159,15 @@ async fn optional_checks_fire_only_when_enabled() {
 async fn server_version_mismatch_fires_alert() {
     let mut layout = Layout::cluster(3).version(tested_version().as_deref());
     let other = if tested_version().as_deref() == Some("2.12.8") { "2.15.1" } else { "2.12.8" };
-    if metawatch::shell::demo::binary::nats_server(Some(other)).is_err() {
+    if crate::cluster::binary::nats_server(Some(other)).is_err() {
         crate::support::skipped("mixed versions: the other version cannot be had");
         return;
     }
     layout.nodes[2].version = Some(other.to_owned());
     let cluster = Cluster::start(layout).await.unwrap();
-    let mut watch = cluster.watch(all(Limits::default())).await.unwrap();
+    let mut watch = cluster.watch(all()).await.unwrap();
     let reported = expect(&mut watch, "SERVER_002", State::Firing).await.event;
-    assert_eq!(reported.peer.and_then(|peer| peer.name).as_deref(), Some("s3"));
+    assert_eq!(reported.peer.clone().and_then(|peer| peer.name).as_deref(), Some("s3"));
     assert!(
         reported.summary.starts_with(&format!("c1: s3 is running nats-server {other} instead of ")),
         "{}",

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use async_nats::{Client, ConnectOptions};
 use futures_util::StreamExt;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::Status;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 

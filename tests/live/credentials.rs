@@ -5,16 +5,16 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use metawatch::shell::demo::process::free_port;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-use super::connect::Operator;
+use crate::cluster::process::free_port;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, LONG, Layout, tested_version};
 use crate::fixtures::BINARY;
 use crate::fixtures::forward::Mock;
 use crate::fixtures::http::{free_address, send_raw};
+use crate::fixtures::operator::Operator;
 use crate::fixtures::program::{metawatch, run};
 use crate::fixtures::server::Server;
 use crate::support::unix_seconds;

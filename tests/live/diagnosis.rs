@@ -3,9 +3,7 @@
 
 use std::time::Duration;
 
-use metawatch::alert::{Reason, State};
-use metawatch::check::CauseKind;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{CauseKind, Reason, State, Status};
 
 use crate::cluster::watch::{Seen, Watch, Watching};
 use crate::cluster::{Cluster, Layout, User, tested_version};
@@ -70,7 +68,7 @@ async fn lost_quorum_gets_raftz_diagnosis() {
     for name in cluster.names().iter().filter(|name| **name != survivor) {
         cluster.kill(name).unwrap();
     }
-    let of_group = |event: &metawatch::event::AlertEvent| event.check == "META_006";
+    let of_group = |event: &metawatch::subscriber::Event| event.check == "META_006";
     let firing = watch.expect("META_006", |event| of_group(event) && event.state == State::Firing).await;
     if has_raftz() {
         let update =

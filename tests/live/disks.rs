@@ -2,25 +2,18 @@
 
 use std::time::Duration;
 
-use metawatch::alert::State;
-use metawatch::check::{CauseKind, Severity, Verdict};
-use metawatch::event::heartbeat::Status;
-use metawatch::shell::one_shot::{ObserveUntil, observe};
+use metawatch::subscriber::{CauseKind, Severity, State, Status};
 use tokio::task::JoinSet;
 
-use crate::cluster::watch::{Watching, settings};
+use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout, Mode, tested_version};
-use crate::fixtures::commands::{ADMIN, allowed, connect, refused};
+use crate::fixtures::commands::{ADMIN, allowed, connect, findings, refused};
 use crate::support::skipped;
 
 /// Runs a one-shot check through these servers, and returns the headlines of its faults.
-async fn checked(cluster: &Cluster, through: &str) -> Vec<String> {
-    let config =
-        cluster.connection(&Watching { servers: through.to_owned(), ..Watching::default() }).unwrap();
-    let until = ObserveUntil::UntilSettled { progress: &mut |_| {} };
-    let findings = observe(&config, settings(Duration::from_secs(2)), until).await.unwrap().step.findings;
-    let faults = findings.iter().filter(|finding| finding.verdict == Verdict::Fault);
-    faults.map(|finding| finding.problem.words.clone().unwrap_or_else(|| format!("{finding:?}"))).collect()
+async fn checked(through: &str) -> Vec<String> {
+    let faults = findings(through).await.into_iter().filter(|finding| finding["verdict"] == "fault");
+    faults.map(|finding| finding["summary"].as_str().unwrap().to_owned()).collect()
 }
 
 async fn check_leader_write_error(version: &str) {
@@ -36,8 +29,8 @@ async fn check_leader_write_error(version: &str) {
     let page = watch.expect(&headline, |event| event.summary.contains(&headline)).await.event;
     assert_eq!((page.check.as_str(), page.severity), ("META_001", Severity::Critical));
     assert!(page.summary.ends_with(" 2 of 3 peers online."), "{}", page.summary);
-    assert!(page.cause.unwrap().because[0].ends_with(": file too large"));
-    assert!(checked(&cluster, &cluster.urls()).await.contains(&headline));
+    assert!(page.cause.as_ref().unwrap().because[0].ends_with(": file too large"));
+    assert!(checked(&cluster.urls()).await.contains(&headline));
     refused(&cluster.urls(), ADMIN, &cluster.names().into_iter().find(|name| *name != leader).unwrap()).await;
     allowed(&cluster.urls(), ADMIN, &leader).await;
     cluster.kill(&leader).unwrap();
@@ -67,8 +60,8 @@ async fn isolated_server_reported_as_running() {
     cluster.routes(&victim, Mode::Reset);
     let headline = format!("{victim} is running, but has no routes to the other servers");
     let event = watch.expect(&headline, |event| event.summary.contains(&headline)).await.event;
-    assert_eq!((event.state, event.cause.unwrap().kind), (State::Firing, CauseKind::PartlyCutOff));
-    assert_eq!(checked(&cluster, &cluster.urls()).await, [headline]);
+    assert_eq!((event.state, event.cause.as_ref().unwrap().kind), (State::Firing, CauseKind::PartlyCutOff));
+    assert_eq!(checked(&cluster.urls()).await, [headline]);
     cluster.routes(&victim, Mode::Pass);
     assert_eq!(watch.expect_peer(&victim, State::Resolved).await.event.incident, event.incident);
 }
@@ -114,6 +107,6 @@ async fn check_detects_one_way_partition() {
     cluster.hold_messages(&victim, &leader);
     watch.expect_peer(&victim, State::Suspected).await;
     let headline = format!("{victim} is running, but the leader has lost contact with it");
-    assert!(checked(&cluster, &through).await.contains(&headline));
+    assert!(checked(&through).await.contains(&headline));
     watch.expect(&headline, |event| event.state == State::Firing && event.summary.contains(&headline)).await;
 }

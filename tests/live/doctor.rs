@@ -5,10 +5,9 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use async_nats::Subscriber;
+use async_nats::{ConnectOptions, Subscriber};
 use futures_util::StreamExt;
-use metawatch::alert::State;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{State, Status};
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -96,7 +95,7 @@ fn has_item(report: &Value, topic: &str, outcome: &str, words: &str) -> bool {
 /// Whether the servers support message tracing, with which `doctor` tests a subject without delivering a
 /// message.
 fn traces() -> bool {
-    tested_version().is_none_or(|version| metawatch::doctor::rights::knows_traces(&version))
+    tested_version().is_none_or(|version| !version.starts_with("2.10."))
 }
 
 /// Checks that the subscriber received only heartbeats.
@@ -503,7 +502,8 @@ async fn commands_work_without_inbox_prefix_flag() {
     let credentials = ["--user", "metawatch", "--password", "metawatch"];
     let both = [&credentials[..], &OWN[..4]].concat();
     let running = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &both).unwrap();
-    let system = watch.expect_heartbeat("a system", |beat| beat.calm && beat.system.is_some()).await.system;
+    let system =
+        watch.expect_heartbeat("a system", |beat| beat.calm && beat.system.is_some()).await.system.clone();
     for words in ["check", "view", "impact", "history", "ok-to-stop s1 --wait 60s"] {
         let mut command = Command::new(BINARY);
         command.args(words.split(' ')).args(credentials).args(["--server", &cluster.urls()]).env_clear();
@@ -533,8 +533,6 @@ async fn commands_work_without_inbox_prefix_flag() {
 
 #[tokio::test]
 async fn suggested_permissions_keep_existing_allow_and_deny() {
-    use metawatch::doctor::Operation::{Publish, Subscribe};
-    use metawatch::doctor::user_info::{USER_INFO, UserInfo};
     let server = async |permissions: &str| {
         let users = format!("{{ user: admin, password: admin }}, {{ user: u, password: u\n{permissions} }}");
         let accounts = Some(format!("accounts {{ $SYS {{ users: [ {users} ] }} }}\n"));
@@ -549,11 +547,22 @@ async fn suggested_permissions_keep_existing_allow_and_deny() {
             ..printed_text.rfind('}').expect(&printed_text) + 1];
         assert_eq!(block.contains("max: 7"), before.contains("max: 7"), "{block}");
         let cluster = server(block).await;
-        let client = cluster.client("u").await.unwrap();
-        let reply = client.request(USER_INFO, "".into()).await.unwrap();
-        let info = UserInfo::decode(&reply.payload, &client.server_info().server_id).unwrap();
-        assert!(info.may(Publish, "own") && info.may(Subscribe, "own"), "{block}");
-        assert!(info.may(Publish, "metawatch.heartbeat") && info.may(Subscribe, "metawatch.view"), "{block}");
-        assert!(!info.may(Publish, "secret"), "{block}");
+        let (errors, mut received) = tokio::sync::mpsc::channel(16);
+        let options = ConnectOptions::with_user_and_password("u".into(), "u".into());
+        let options = options.event_callback(move |event| {
+            if let async_nats::Event::ServerError(error) = event {
+                errors.try_send(error.to_string()).ok();
+            }
+            std::future::ready(())
+        });
+        let client = options.connect(cluster.urls()).await.unwrap();
+        let _subscriptions =
+            [client.subscribe("own").await.unwrap(), client.subscribe("metawatch.view").await.unwrap()];
+        for subject in ["own", "metawatch.heartbeat", "secret"] {
+            client.publish(subject, "".into()).await.unwrap();
+        }
+        // The server handles a client's operations in order, so all those before the first violation are allowed.
+        let first = in_time("a permissions violation", received.recv()).await.unwrap().to_lowercase();
+        assert!(first.contains(r#"publish to "secret""#), "{first}\n{block}");
     }
 }

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::Status;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -146,7 +146,7 @@ impl Alertmanager {
     /// Starts Alertmanager, or returns `None` if it isn't installed or fails to start.
     pub(super) async fn start() -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
-        let port = metawatch::shell::demo::process::free_port().unwrap();
+        let port = crate::cluster::process::free_port().unwrap();
         let config = dir.path().join("alertmanager.yml");
         std::fs::write(&config, "route: { receiver: none }\nreceivers: [{ name: none }]\n").unwrap();
         let address = format!("127.0.0.1:{port}");

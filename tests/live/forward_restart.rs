@@ -14,7 +14,7 @@ async fn undelivered_events_survive_forwarder_crash() {
     let dir = tempfile::tempdir().unwrap();
     let state = dir.path().join("state");
     // The receiver is down at first, because nothing listens on this port yet.
-    let address = format!("127.0.0.1:{}", metawatch::shell::demo::process::free_port().unwrap());
+    let address = format!("127.0.0.1:{}", crate::cluster::process::free_port().unwrap());
     let hook = format!("http://{address}/hook?key=s3cr3t-t0k3n");
     let flags = ["--webhook", &hook, "--state", state.to_str().unwrap()];
     let forwarder = Forwarder::start(&cluster, &flags);
@@ -113,7 +113,7 @@ async fn undelivered_events_survive_config_changes() {
     let cluster = alone(Layout::cluster(1)).await;
     let dir = tempfile::tempdir().unwrap();
     let home = [("XDG_STATE_HOME", dir.path().to_str().unwrap())];
-    let address = format!("127.0.0.1:{}", metawatch::shell::demo::process::free_port().unwrap());
+    let address = format!("127.0.0.1:{}", crate::cluster::process::free_port().unwrap());
     let [old, new] = ["old", "new"].map(|path| format!("http://{address}/{path}"));
     let forwarder = Forwarder::start_in(&cluster, &["--webhook", &old], &home);
     forwarder.wait_for_log("forwarding to webhook http").await;

@@ -4,16 +4,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use metawatch::alert::State;
-use metawatch::check::{CauseKind, Severity};
-use metawatch::event::heartbeat::Status;
-use metawatch::event::{AlertEvent, Heartbeat};
-use metawatch::shell::one_shot::{ObserveUntil, observe};
+use metawatch::subscriber::{CauseKind, Event, Heartbeat, Severity, State, Status};
+use serde_json::json;
 
 use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
-use crate::cluster::watch::{Watch, Watching, settings};
+use crate::cluster::watch::{Watch, Watching};
 use crate::cluster::{Cluster, LONG, Layout, Mode, tested_version};
+use crate::fixtures::commands::findings;
 use crate::fixtures::three;
 use crate::support::texts;
 
@@ -41,7 +39,7 @@ async fn wait_for_servers(cluster: &Cluster, server: &str, count: usize) {
     tokio::time::timeout(LONG, listens).await.unwrap();
 }
 
-async fn expect(watch: &mut Watch, check: &str, state: State) -> AlertEvent {
+async fn expect(watch: &mut Watch, check: &str, state: State) -> Event {
     watch.expect(check, |event| event.check == check && event.state == state).await.event
 }
 
@@ -76,11 +74,9 @@ async fn missing_route_reported_from_every_server() {
     let event = expect(&mut watch, "META_104", State::Firing).await;
     assert!(event.severity == Severity::Warning && event.summary.contains(&between), "{event:?}");
     for server in [&leader, &ends[1]] {
-        let config = cluster.connection(&at(&cluster, server)).unwrap();
-        let until = ObserveUntil::UntilSettled { progress: &mut |_| {} };
-        let findings = observe(&config, settings(Duration::from_secs(1)), until).await.unwrap().step.findings;
-        let mut words = findings.iter().filter_map(|finding| finding.problem.words.as_ref());
-        assert!(words.any(|words| words.contains(&between)), "a check at {server}: {findings:?}");
+        let findings = findings(&cluster.url(server)).await;
+        let mut summaries = findings.iter().filter_map(|finding| finding["summary"].as_str());
+        assert!(summaries.any(|summary| summary.contains(&between)), "a check at {server}: {findings:?}");
     }
     cluster.routes(&ends[0], Mode::Pass);
     assert_eq!(expect(&mut watch, "META_104", State::Resolved).await.seq, 2);
@@ -94,12 +90,10 @@ async fn check_through_isolated_server_does_not_blame_peers() {
     cluster.routes(&own, Mode::Reset);
     cluster.boot(&own).unwrap();
     wait_for_servers(&cluster, &own, 1).await;
-    let config = cluster.connection(&at(&cluster, &own)).unwrap();
-    let until = ObserveUntil::UntilSettled { progress: &mut |_| {} };
-    let seen = observe(&config, settings(Duration::from_secs(1)), until).await.unwrap();
-    let faults = seen.step.findings.iter().filter(|finding| finding.problem.grounds.is_some());
-    let faults: Vec<_> = faults.map(|finding| (finding.check, finding.cause())).collect();
-    assert_eq!(faults, [("META_006", Some(CauseKind::PartlyCutOff))]);
+    let findings = findings(&cluster.url(&own)).await;
+    let faults = findings.iter().filter(|finding| !finding["basis"].is_null());
+    let faults: Vec<_> = faults.map(|finding| json!([finding["check"], finding["cause"]["kind"]])).collect();
+    assert_eq!(faults, [json!(["META_006", CauseKind::PartlyCutOff])]);
 
     let check = async |servers: String| {
         let words = "check --deadline 9s --no-context --user admin --password admin --server";
@@ -157,7 +151,7 @@ async fn advice_names_server_to_start_when_election_is_stuck() {
     }
     cluster.boot("s3").unwrap();
     let names_it =
-        |event: &AlertEvent| texts(event).iter().any(|text| text.contains("start s2 with the old store"));
+        |event: &Event| texts(event).iter().any(|text| text.contains("start s2 with the old store"));
     assert_eq!(watch.expect("the advice to start s2", names_it).await.event.check, "META_006");
     cluster.boot("s2").unwrap();
     expect(&mut watch, "META_006", State::Resolved).await;
@@ -173,7 +167,7 @@ async fn adding_jetstream_domain_does_not_duplicate_incidents() {
         cluster.stop(&name).await.unwrap();
         let is_about_it = |beat: &Heartbeat| beat.active.iter().any(|it| it.name == name);
         let beat = watch.expect_heartbeat("the stop", is_about_it).await;
-        incidents.extend(beat.active.into_iter().map(|it| it.incident));
+        incidents.extend(beat.active.into_iter().map(|it| it.incident.clone()));
         cluster.set_domain(&name, "hub");
         cluster.boot(&name).unwrap();
         watch.expect_status(Status::Ok).await;

@@ -6,8 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use metawatch::alert::State;
-use metawatch::check::Severity;
+use metawatch::subscriber::{Severity, State};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 

@@ -10,9 +10,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use metawatch::alert::State;
-use metawatch::check::Severity;
-use metawatch::event::{AlertEvent, Heartbeat};
+use metawatch::subscriber::{Event, Heartbeat, Severity, State};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -67,7 +65,7 @@ async fn create_stream(cluster: &Cluster, server: &str, name: &str, messages: us
     app.fill(&stream, messages).await.unwrap();
 }
 
-fn is_page(event: &AlertEvent, check: &str) -> bool {
+fn is_page(event: &Event, check: &str) -> bool {
     event.check == check && event.state == State::Firing && event.severity == Severity::Critical
 }
 
@@ -176,7 +174,7 @@ async fn new_forwarder_does_not_announce_a_dead_server_as_back() {
     let _watcher = watcher(&cluster, "watcher", &cluster.url(&stays), &["--flap-window", "1s"]);
     watch.expect_heartbeat("a healthy group", |beat| beat.calm).await;
     cluster.kill(&lost).unwrap();
-    let first = watch.expect_peer(&lost, State::Firing).await.event.incident;
+    let first = watch.expect_peer(&lost, State::Firing).await.event.incident.clone();
     cluster.boot(&lost).unwrap();
     watch.expect_peer(&lost, State::Resolved).await;
     eventually(async || {
@@ -187,7 +185,7 @@ async fn new_forwarder_does_not_announce_a_dead_server_as_back() {
     cluster.kill(&lost).unwrap();
     watch.expect_peer(&lost, State::Firing).await;
     cluster.peer_remove(&lost).await.unwrap();
-    watch.expect("the removal", |event| event.reason == metawatch::alert::Reason::Removed).await;
+    watch.expect("the removal", |event| event.reason == metawatch::subscriber::Reason::Removed).await;
 
     let alertmanager = Mock::default();
     let url = format!("http://{}", alertmanager.listen().await);

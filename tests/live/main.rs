@@ -5,6 +5,7 @@
 
 mod alerts;
 mod assets;
+mod browser;
 mod burst;
 mod checks;
 mod connect;
@@ -58,14 +59,6 @@ mod fixtures;
 #[allow(dead_code, reason = "the tests of the core use the rest")]
 #[path = "../core/metrics/samples.rs"]
 mod samples;
-#[allow(dead_code, reason = "the tests of the core use the rest")]
-#[path = "../core/status/test_watcher.rs"]
-mod test_watcher;
-#[allow(dead_code, reason = "the simulations use the rest")]
-#[path = "../simulation"]
-mod simulation {
-    pub(crate) mod model;
-}
 #[allow(dead_code, reason = "the other tests use the rest")]
 #[path = "../support/mod.rs"]
 mod support;

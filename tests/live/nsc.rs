@@ -5,11 +5,11 @@ pub(crate) mod operator;
 use std::process::Command;
 
 use futures_util::StreamExt;
-use metawatch::shell::demo::process::free_port;
 use tokio::time::timeout;
 
 use self::operator::{OperatorCluster, nsc_steps};
 use crate::cluster::LONG;
+use crate::cluster::process::free_port;
 use crate::fixtures::commands::eventually;
 use crate::fixtures::forward::Mock;
 use crate::readme::{commands, is_long_running};

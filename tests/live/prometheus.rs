@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::Status;
 use serde_json::Value;
 
 use crate::cluster::LONG;

@@ -11,8 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use metawatch::alert::State;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{State, Status};
 use serde_json::{Value, json};
 
 use crate::cluster::application::{Application, assets};
@@ -57,7 +56,10 @@ async fn alerts_from_restricted_user_reach_app_account() {
     let follower = cluster.follower("").await.unwrap();
     cluster.kill(&follower).unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
-    assert!(firing.event.evidence.is_some_and(|evidence| !evidence.routes.is_empty()), "STATSZ may be asked");
+    assert!(
+        firing.event.evidence.clone().is_some_and(|evidence| !evidence.routes.is_empty()),
+        "STATSZ may be asked"
+    );
     assert_eq!(firing.summary.split(". ").next(), Some(format!("c1: {follower} crashed").as_str()));
     let alive = cluster.names().into_iter().find(|name| *name != follower).unwrap();
     let (dead, alive) = (cluster.url(&follower), cluster.url(&alive));

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use metawatch::alert::{Reason, State};
+use metawatch::subscriber::{Reason, State};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::application::Application;

@@ -5,9 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use metawatch::alert::State;
-use metawatch::event::AlertEvent;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{Event, State, Status};
 
 use crate::cluster::capacity::Slot;
 use crate::cluster::disk::Disk;
@@ -191,8 +189,8 @@ async fn small_max_payload_shortens_or_drops_events() {
         cluster.stop(&follower).await.unwrap();
         if fits {
             let message = tokio::time::timeout(LONG, received.next()).await.expect("an event").unwrap();
-            let event: AlertEvent = serde_json::from_slice(&message.payload).unwrap();
-            assert_eq!(event.peer.and_then(|peer| peer.name), Some(follower.clone()));
+            let event: Event = serde_json::from_slice(&message.payload).unwrap();
+            assert_eq!(event.peer.clone().and_then(|peer| peer.name), Some(follower.clone()));
             assert!(!event.left_out.is_empty());
         } else {
             let log = || sidecar.log();

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use metawatch::shell::demo::process::Process;
 use nkeys::KeyPair;
 use tokio::time::{sleep, timeout};
 
-use super::connect::Operator;
 use crate::cluster::LONG;
+use crate::cluster::process::Process;
+use crate::fixtures::operator::Operator;
 use crate::fixtures::server::{Certificates, Server};
 
 /// A running watcher of one server.

@@ -6,9 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use metawatch::alert::State;
-use metawatch::check::Severity;
-use metawatch::event::AlertEvent;
+use metawatch::subscriber::{Event, Severity, State};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -212,7 +210,7 @@ async fn account_that_loses_jetstream_pages() {
     );
     SERVERS.iter().for_each(|server| cluster.reload(server).unwrap());
 
-    let is_page = |event: &AlertEvent| event.state == State::Firing && event.severity == Severity::Critical;
+    let is_page = |event: &Event| event.state == State::Firing && event.severity == Severity::Critical;
     let page = watch.expect("a page", is_page).await;
     assert!(page.summary.contains("the account lost JetStream"), "{}", page.summary);
     let (code, text) = run(&cluster, "check").await;

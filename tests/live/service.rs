@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use async_nats::Client;
 use futures_util::StreamExt;
-use metawatch::alert::State;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{State, Status};
 use serde_json::Value;
 
 use crate::cluster::sidecar::Sidecar;
@@ -74,7 +73,7 @@ async fn rejects_bad_requests_and_limits_floods() {
     let busy = responses.iter().filter(|(code, _)| code.as_deref() == Some("429")).count();
     assert!(answered > 0 && answered + busy == 200, "{answered} answered, {busy} sent away");
     let after = watch.expect_status(Status::Ok).await;
-    let number = |beat: &metawatch::event::Heartbeat| {
+    let number = |beat: &metawatch::subscriber::Heartbeat| {
         beat.epoch.id.rsplit('-').next().and_then(|number| number.parse::<u64>().ok()).unwrap()
     };
     assert!(number(&after) - number(&before) < 60, "200 requests are not 200 epochs");

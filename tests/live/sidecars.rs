@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use metawatch::alert::State;
-use metawatch::event::AlertEvent;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{Event, State, Status};
 
 use crate::cluster::Cluster;
 use crate::cluster::sidecar::Sidecar;
@@ -23,7 +21,7 @@ fn alone(cluster: &Cluster) -> Sidecar {
 
 /// Waits for an event in `state` whose ID is not among the `known` events.
 async fn expect_new(watch: &mut Watch, known: &[Seen], state: State) {
-    let new = |event: &AlertEvent| event.state == state && known.iter().all(|seen| seen.event.id != event.id);
+    let new = |event: &Event| event.state == state && known.iter().all(|seen| seen.event.id != event.id);
     if !watch.seen().iter().any(|seen| new(&seen.event)) {
         watch.expect(&format!("a new {}", state.as_str()), new).await;
     }
@@ -36,7 +34,8 @@ async fn watcher_publishes_no_duplicates_after_being_frozen() {
     let sidecars = beside_each(&cluster);
     let first = active_watcher(&mut watch, 3).await;
     sidecars[&first].signal("STOP").unwrap();
-    let second = watch.expect_heartbeat("another speaker", |beat| beat.speaker != first).await.speaker;
+    let second =
+        watch.expect_heartbeat("another speaker", |beat| beat.speaker != first).await.speaker.clone();
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     watch.expect_peer(&follower, State::Firing).await;

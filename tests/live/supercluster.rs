@@ -1,12 +1,11 @@
 //! The loss of a whole cluster of a supercluster, and its return one server at a time.
 
-use metawatch::alert::State;
-use metawatch::event::AlertEvent;
+use metawatch::subscriber::{Event, State};
 
 use crate::cluster::{Cluster, Layout, Node, tested_version};
 use crate::fixtures::faults::watched_through;
 
-fn is_firing_about(event: &AlertEvent, name: &str) -> bool {
+fn is_firing_about(event: &Event, name: &str) -> bool {
     let peer = event.peer.as_ref().and_then(|peer| peer.name.as_deref());
     event.check == "META_001" && event.state == State::Firing && peer == Some(name)
 }
@@ -29,7 +28,7 @@ async fn alert_blames_cluster_until_one_server_returns() {
     // cluster.
     cluster.boot("w1").unwrap();
     let names_server =
-        |event: &AlertEvent| is_firing_about(event, "w2") && !event.summary.contains("cluster west");
+        |event: &Event| is_firing_about(event, "w2") && !event.summary.contains("cluster west");
     let alone = watch.expect("w2 without its cluster", names_server).await;
     assert_eq!(alone.event.incident, first.event.incident);
     assert!(!alone.event.advice[0].action.contains("cluster west"), "{:#?}", alone.event.advice);
@@ -37,8 +36,7 @@ async fn alert_blames_cluster_until_one_server_returns() {
     cluster.boot("w2").unwrap();
     watch.expect_peer("w2", State::Resolved).await;
     let seen = watch.stop().await;
-    let is_false = |event: &AlertEvent| {
-        event.state == State::Firing && ["META_104", "META_108"].contains(&&*event.check)
-    };
+    let is_false =
+        |event: &Event| event.state == State::Firing && ["META_104", "META_108"].contains(&&*event.check);
     assert!(!seen.iter().any(|seen| is_false(&seen.event)), "{seen:#?}");
 }

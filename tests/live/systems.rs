@@ -6,8 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use metawatch::alert::State;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{State, Status};
 use tokio::process::Command;
 
 use crate::cluster::sidecar::Sidecar;
@@ -50,10 +49,10 @@ async fn healthy_system_does_not_resolve_alerts_of_another() {
     let publish = ["--alert-server", &urls, "--alert-user", "admin", "--alert-password", "admin"];
     let _other = Sidecar::start(&there, binary, "there", &there.urls(), &publish).unwrap();
     let by = |name: &'static str| {
-        move |beat: &metawatch::event::Heartbeat| beat.monitor.name == name && beat.status == Status::Ok
+        move |beat: &metawatch::subscriber::Heartbeat| beat.monitor.name == name && beat.status == Status::Ok
     };
-    let ours = watch.expect_heartbeat("ours", by("here")).await.system.expect("a system");
-    let theirs = watch.expect_heartbeat("theirs", by("there")).await.system.expect("a system");
+    let ours = watch.expect_heartbeat("ours", by("here")).await.system.clone().expect("a system");
+    let theirs = watch.expect_heartbeat("theirs", by("there")).await.system.clone().expect("a system");
     assert_ne!(ours, theirs);
     wait("both are told", || printed("err").contains("receiving heartbeats from both")).await;
     let follower = here.follower("").await.unwrap();
@@ -101,7 +100,7 @@ async fn listen_warns_of_two_active_watchers() {
     };
     let (one, mut other) = (start("one"), start("other"));
     let by = |name: &'static str| {
-        move |beat: &metawatch::event::Heartbeat| beat.monitor.name == name && beat.status == Status::Ok
+        move |beat: &metawatch::subscriber::Heartbeat| beat.monitor.name == name && beat.status == Status::Ok
     };
     let first = watch.expect_heartbeat("the one", by("one")).await;
     let second = watch.expect_heartbeat("the other", by("other")).await;

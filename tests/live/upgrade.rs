@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::Status;
 use serde_json::json;
 use tokio::time::sleep;
 

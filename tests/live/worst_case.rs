@@ -2,23 +2,22 @@
 //! needs a whole core for this.
 
 use futures_util::StreamExt;
-use metawatch::alert::State;
-use metawatch::event::heartbeat::Status;
-use metawatch::name::PeerId;
+use metawatch::subscriber::{State, Status};
 
 use super::resilience::watcher;
 use crate::cluster::capacity::Slot;
+use crate::cluster::peer_id;
 use crate::cluster::watch::Watching;
 use crate::fixtures::three;
 
 /// Returns a `JSZ` reply from a made-up server that leads its own meta group and reports all its peers as
 /// offline.
 fn forged_response(number: usize, peers: usize) -> String {
-    let id = PeerId::of_server(&format!("x{number}"));
+    let id = peer_id(&format!("x{number}"));
     let rows: Vec<String> = (0..peers)
         .map(|peer| {
             let name = format!("x{number}-{peer}");
-            let id = PeerId::of_server(&name);
+            let id = peer_id(&name);
             format!(
                 r#"{{"name":"{name}","current":false,"offline":true,"active":99000000000,"peer":"{id}"}}"#
             )

@@ -10,7 +10,7 @@ mod gaps;
 mod gate;
 mod grey;
 mod known_failures;
-mod model;
+pub(crate) mod model;
 #[allow(dead_code, reason = "the tests of the scenarios use the rest")]
 pub(crate) mod player;
 mod restored_groups;

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
 
-use metawatch::report::style::width;
+use unicode_width::UnicodeWidthStr;
 
 use crate::cluster::binary::{DEFAULT_VERSION, nats_server};
 use crate::cluster::tested_version;
@@ -35,7 +35,8 @@ fn demo_shows_stop_crash_and_next_steps() {
     }
     assert!(!text.contains('\u{1b}'), "no colour where there is no terminal");
     // Lines with a server URL may exceed 80 columns.
-    let wide: Vec<&str> = text.lines().filter(|line| width(line) > 80 && !line.contains("nats://")).collect();
+    let wide: Vec<&str> =
+        text.lines().filter(|line| line.width() > 80 && !line.contains("nats://")).collect();
     assert!(wide.is_empty(), "{wide:?}");
 }
 

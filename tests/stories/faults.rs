@@ -1,8 +1,6 @@
 //! Tests the alerts for a stopped, crashed, frozen or partitioned server, and for a lost quorum.
 
-use metawatch::alert::{Reason, State};
-use metawatch::check::{CauseKind, Grounds};
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{CauseKind, Grounds, Reason, State, Status};
 
 use crate::cluster::watch::{Seen, Watching};
 use crate::cluster::{Cluster, Layout, Mode, tested_version};

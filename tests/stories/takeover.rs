@@ -1,7 +1,6 @@
 //! A standby takes over from an active watcher that is killed.
 
-use metawatch::alert::State;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{State, Status};
 
 use crate::cluster::watch::Watching;
 use crate::fixtures::sidecars::{active_watcher, assert_published_once, beside_each};

@@ -10,9 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
-use metawatch::alert::State;
-use metawatch::event::Heartbeat;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{Heartbeat, State, Status};
 
 use crate::cli::releases::{Surface, released_program};
 use crate::cluster::Cluster;
@@ -201,7 +199,7 @@ async fn incident_handover_with_release_56180db() {
     watch.expect_status(Status::Ok).await;
     let follower = cluster.follower("").await.unwrap();
     cluster.kill(&follower).unwrap();
-    let incident = watch.expect_peer(&follower, State::Firing).await.event.incident;
+    let incident = watch.expect_peer(&follower, State::Firing).await.event.incident.clone();
     for (number, program) in [(1, Path::new(NEW)), (2, old.as_path())] {
         let next = start(&cluster, program, number);
         watch.expect_heartbeat("two watchers", |beat| beat.watchers == 2).await;

@@ -1,14 +1,13 @@
 //! Finds a nats-server, or downloads a pinned version once.
+//!
+//! The test harness compiles this file too, so it must import nothing from this crate.
 
-use std::fmt;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use sha2::{Digest, Sha256};
-
-use crate::shell::failure::{Failure, FailureKind};
 
 /// The version that is downloaded if none is found.
 pub const DEFAULT_VERSION: &str = "2.15.1";
@@ -89,19 +88,15 @@ pub fn nats_server(version: Option<&str>) -> io::Result<PathBuf> {
 }
 
 /// The error when no nats-server binary is available. Its message explains how to get one.
-#[derive(Debug)]
-pub(super) struct NoServer(pub(super) Failure);
-
-impl fmt::Display for NoServer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}\nhint: {}", self.0, self.0.hint())
-    }
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}\nhint: {hint}")]
+pub(super) struct NoServer {
+    pub(super) reason: String,
+    pub(super) hint: &'static str,
 }
 
-impl std::error::Error for NoServer {}
-
-fn no_server_error(reason: &str, hint: &str) -> io::Error {
-    io::Error::other(NoServer(Failure::new(FailureKind::Io, reason, hint)))
+fn no_server_error(reason: &str, hint: &'static str) -> io::Error {
+    io::Error::other(NoServer { reason: reason.to_owned(), hint })
 }
 
 fn on_path(program: &str) -> Option<PathBuf> {

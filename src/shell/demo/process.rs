@@ -1,4 +1,6 @@
 //! Child processes that never outlive this process, and free ports for them.
+//!
+//! The test harness compiles this file too, so it must import nothing from this crate.
 
 use std::fs::File;
 use std::io::{self, Write};

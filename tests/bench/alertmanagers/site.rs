@@ -6,12 +6,12 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use metawatch::event::heartbeat::Status;
-use metawatch::shell::demo::process::free_port;
+use metawatch::subscriber::Status;
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
 use super::stories::{Action, Crash, Step};
+use crate::cluster::process::free_port;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout};

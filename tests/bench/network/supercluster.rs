@@ -14,9 +14,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use metawatch::shell::demo::binary::nats_server;
 
 use super::hosts;
+use crate::cluster::binary::nats_server;
 use crate::figures::{Samples, print_line, progress};
 use crate::support::Random;
 use faults::{FAULTS, Fault};

@@ -18,11 +18,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use metawatch::shell::demo::binary::nats_server;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use super::hosts;
+use crate::cluster::binary::nats_server;
 use crate::figures::{print_line, progress};
 use faults::Fault;
 use judge::Outcome;

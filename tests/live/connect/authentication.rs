@@ -6,7 +6,9 @@ use std::process::Output;
 use serde_json::json;
 use tokio::process::Command;
 
-use super::*;
+use super::free_port;
+use crate::fixtures::operator::Operator;
+use crate::fixtures::server::{Certificates, Server};
 use crate::support::skipped;
 
 const USER: &str = "authorization { user: u, password: 'pa$WORD' }";

@@ -4,14 +4,14 @@
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use metawatch::shell::demo::process::free_port;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::failover::{start, wait_for_text};
-use super::{Server, tested_version};
 use crate::cluster::capacity::Slot;
-use crate::cluster::{Cluster, Layout, Mode, User};
+use crate::cluster::process::free_port;
+use crate::cluster::{Cluster, Layout, Mode, User, tested_version};
+use crate::fixtures::server::Server;
 use crate::support::skipped;
 
 const HOSTS: &str = "127.0.0.11 s1.test all.test\n127.0.0.12 s2.test all.test\n127.0.0.13 s3.test all.test\n";

@@ -2,18 +2,19 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
-use metawatch::alert::State;
-use metawatch::event::heartbeat::Status;
-use metawatch::shell::demo::process::free_port;
+use metawatch::subscriber::{State, Status};
+use tokio::time::{sleep, timeout};
 
-use super::*;
 use crate::cluster::delay::Distance;
+use crate::cluster::process::{Process, free_port};
 use crate::cluster::proxy::Proxy;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
-use crate::cluster::{Cluster, Layout, Mode};
+use crate::cluster::{Cluster, Layout, Mode, tested_version};
 use crate::fixtures::forward::{Forwarder, Mock};
+use crate::fixtures::server::{SOON, Server};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 const AS_APP: [&str; 4] = ["--alert-user", "app", "--alert-password", "app"];
@@ -215,23 +216,6 @@ async fn fails_over_to_high_latency_server() {
     watch.expect_status(Status::Ok).await;
     cluster.routes(&own, Mode::Reset);
     watch.expect_peer(&own, State::Firing).await;
-}
-
-#[tokio::test]
-async fn unresponsive_address_does_not_block_reconnect() {
-    let server = Server::with("").await;
-    let balancer = Proxy::start(server.port).unwrap();
-    let unreachable = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let list = format!("127.0.0.1:{},{}", balancer.port(), unreachable.local_addr().unwrap());
-    // Use a very long timeout, so that the connection attempt to the unresponsive address hangs for the whole
-    // test.
-    let flags = ConnectFlags { server: secret(&list), timeout: Some(SOON * 10), ..server.flags() };
-    let mut connection = once(&flags).await.unwrap();
-    balancer.set(Mode::Reset);
-    receive(&mut connection, LinkEvent::Disconnected).await;
-    let _hanging = timeout(SOON, unreachable.accept()).await.unwrap().unwrap();
-    balancer.set(Mode::Pass);
-    receive(&mut connection, LinkEvent::Connected).await;
 }
 
 #[tokio::test]

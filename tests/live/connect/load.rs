@@ -2,21 +2,19 @@
 //! accepts no client doesn't hold up a failover.
 
 use std::path::Path;
-use std::slice;
+use std::time::Duration;
 
-use metawatch::alert::State;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{State, Status};
+use tokio::time::sleep;
 
 use super::failover::wait_for_text;
-use super::*;
-use crate::cluster::delay::Distance;
 use crate::cluster::pods::Pods;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::slow_auth::{Backend, Frontend};
 use crate::cluster::watch::Watching;
-use crate::cluster::{Cluster, Layout, Mode};
+use crate::cluster::{Cluster, Layout, Mode, tested_version};
 use crate::fixtures::forward::Mock;
-use crate::fixtures::{BINARY, three};
+use crate::fixtures::{BINARY, in_time, three};
 
 #[tokio::test]
 async fn crashes_cause_few_authentications() {
@@ -34,60 +32,6 @@ async fn crashes_cause_few_authentications() {
         assert!(pods.backends.iter().all(|backend| backend.waiting() == 0));
     }
     assert!(pods.sidecars[0].log().contains("reconnected"));
-}
-
-/// Connects to the first of these servers.
-async fn connect_to(urls: &[&str]) -> Link {
-    let flags = ConnectFlags { server: secret(&urls.join(",")), ..ConnectFlags::default() };
-    let mut connection = in_time("a connection", connect(&config(&flags), Retry::Forever)).await.unwrap();
-    receive(&mut connection, LinkEvent::Connected).await;
-    connection
-}
-
-#[tokio::test]
-async fn reconnect_authenticates_once() {
-    let (mut own, other) = tokio::join!(Server::with(""), Server::with(""));
-    let backend = Backend::new(&other.url());
-    let addresses = [(); 2].map(|()| Frontend::start(slice::from_ref(&backend)).unwrap());
-    let mut connection = connect_to(&[&own.url(), &addresses[0].url, &addresses[1].url]).await;
-    backend.set_cost(Duration::from_millis(300));
-    own.stop();
-    receive(&mut connection, LinkEvent::Connected).await;
-    assert_eq!(backend.authentications(), 1);
-}
-
-#[tokio::test]
-async fn reaches_server_with_slow_handshake() {
-    let server = Server::with("server_name: slow").await;
-    let distance = Distance::start().unwrap();
-    // The handshake takes three round trips, which is longer than the first attempt's timeout of 2 s.
-    distance.set_millis(1_000);
-    let connection = connect_to(&[&format!("127.0.0.1:{}", distance.proxy(server.port).unwrap())]).await;
-    assert_eq!(connection.client.server_info().server_name, "slow");
-}
-
-/// Both unusable servers send `INFO` long before the healthy one does.
-#[tokio::test]
-async fn fails_over_past_stalled_and_full_servers() {
-    let (mut own, stalled, full, healthy) = tokio::join!(
-        Server::with(""),
-        Server::with(""),
-        Server::with("max_connections: 1"),
-        Server::with("server_name: healthy")
-    );
-    let (backend, distance) = (Backend::new(&stalled.url()), Distance::start().unwrap());
-    let stalling = Frontend::start(slice::from_ref(&backend)).unwrap();
-    backend.set_cost(SOON * 10);
-    distance.set_millis(300);
-    let distant = format!("127.0.0.1:{}", distance.proxy(healthy.port).unwrap());
-    let _only_client = connect_to(&[&full.url()]).await;
-    let mut connection = connect_to(&[&own.url(), &stalling.url, &full.url(), &distant]).await;
-    own.stop();
-    receive(&mut connection, LinkEvent::Connected).await;
-    connection.client.flush().await.unwrap();
-    assert_eq!(connection.client.server_info().server_name, "healthy");
-    assert!((1..=4).contains(&backend.authentications()), "{backend:?}");
-    assert!(full.log().contains("maximum connections exceeded"), "{}", full.log());
 }
 
 /// With two servers, a connection that only reads `INFO` always reaches a different one than the next.

@@ -3,10 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use metawatch::alert::State;
-use metawatch::event::heartbeat::Status;
-use metawatch::shell::config::ConnectFlags;
-use metawatch::shell::failure::FailureKind;
+use metawatch::subscriber::{State, Status};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
@@ -14,13 +11,13 @@ use tokio::process::Command;
 use tokio_rustls::{TlsAcceptor, rustls};
 
 use super::failover::wait_for_text;
-use super::{free_port, secret};
+use super::free_port;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout};
 use crate::fixtures::BINARY;
 use crate::fixtures::commands::{connect, eventually};
-use crate::fixtures::server::{Certificates, Server, fails, works};
+use crate::fixtures::server::Server;
 
 const NO_FAILOVER: &str = "no other server to fail over to";
 
@@ -147,20 +144,6 @@ async fn tlsca_allows_addresses_advertised_before_tls() {
 }
 
 #[tokio::test]
-async fn tls_address_requires_tls_for_all_addresses() {
-    let plain = Server::with("trace: true").await;
-    let flags = |first: &str, second: &str| ConnectFlags {
-        server: secret(&format!("{first}127.0.0.1:{},{second}127.0.0.1:{}", free_port(), plain.port)),
-        ..plain.flags()
-    };
-    for scheme in ["", "nats://"] {
-        fails(scheme, flags("tls://", scheme), FailureKind::Tls, "does not offer TLS", "every address").await;
-    }
-    assert!(!plain.log().contains("CONNECT"), "{}", plain.log());
-    works("no tls:// address", &plain, flags("nats://", "nats://")).await;
-}
-
-#[tokio::test]
 async fn no_command_sends_password_to_plain_server_in_mixed_list() {
     let port = free_port();
     let websocket = format!("websocket {{ listen: \"127.0.0.1:{port}\", no_tls: true }}");
@@ -239,15 +222,6 @@ async fn reconnect_requires_tls_for_addresses_without_scheme() {
     site.cluster.kill("s1").unwrap();
     watch.expect_peer("s1", State::Firing).await;
     assert!(!plain.log().contains("CONNECT"), "{}", plain.log());
-}
-
-#[tokio::test]
-async fn tlsfirst_hint_names_handshake_first() {
-    let mut server = Server::new();
-    let certificates = Certificates::new(&server);
-    server.start(&format!("tls {{ {} }}", certificates.server)).await;
-    let flags = ConnectFlags { tlsfirst: true, tlsca: Some(certificates.ca), ..server.flags() };
-    fails("INFO before TLS", flags, FailureKind::Tls, "not TLS", "handshake_first").await;
 }
 
 #[tokio::test]

@@ -7,8 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use async_nats::Client;
-use metawatch::event::heartbeat::Status;
-use metawatch::shell::demo::process::{Process, Reaper};
+use metawatch::subscriber::Status;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -16,6 +15,7 @@ use tokio::time::sleep;
 
 use super::pagers::{self, PASSWORD, Pagers};
 use super::{accounts, plain_cluster};
+use crate::cluster::process::{Process, Reaper};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::fixtures::BINARY;

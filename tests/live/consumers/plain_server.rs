@@ -1,9 +1,9 @@
 //! A `tls://` address asks for TLS, but some client libraries decide by the server's greeting instead.
 
-use metawatch::shell::demo::process::free_port;
 use serde_json::json;
 
 use super::pagers::{self, PASSWORD, Pagers};
+use crate::cluster::process::free_port;
 use crate::fixtures::commands::eventually;
 use crate::fixtures::server::Server;
 

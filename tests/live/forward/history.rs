@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use metawatch::alert::State;
+use metawatch::subscriber::State;
 
 use super::*;
 use crate::fixtures::accounts::with_accounts;
@@ -87,7 +87,7 @@ async fn history_survives_replacing_all_watchers() {
         watchers.push(start(&cluster, replacement));
         cluster.boot(&server).unwrap();
         closed(&cluster, std::slice::from_ref(&firing.incident)).await;
-        crashes.push((server, firing.incident));
+        crashes.push((server, firing.incident.clone()));
     }
     let ids: Vec<String> = crashes.iter().map(|(_, id)| id.clone()).collect();
     let listed = closed(&cluster, &ids).await;
@@ -148,7 +148,7 @@ async fn forwarder_fetches_missed_events() {
 
     let server = cluster.follower("").await.unwrap();
     cluster.kill(&server).unwrap();
-    let incident = watch.expect_peer(&server, State::Firing).await.event.incident;
+    let incident = watch.expect_peer(&server, State::Firing).await.event.incident.clone();
     let _late = Forwarder::start_in(&cluster, &["--webhook", &hooks[0]], &least);
     late.first(&incident, "firing").await;
     cluster.boot(&server).unwrap();

@@ -1,6 +1,6 @@
 //! Causes that the routes to a silent server suggest, but don't prove.
 
-use metawatch::check::CauseKind;
+use metawatch::subscriber::CauseKind;
 
 use super::*;
 
@@ -60,14 +60,13 @@ async fn frozen_server_is_not_called_crashed_after_the_others_restart() {
     cluster.freeze("e3").unwrap();
     ["e1", "e2"].iter().for_each(|server| cluster.kill(server).unwrap());
     ["e1", "e2"].iter().for_each(|server| cluster.boot(server).unwrap());
-    let is_about_e3 =
-        |event: &AlertEvent| event.peer.as_ref().is_some_and(|it| it.name.as_deref() == Some("e3"));
+    let is_about_e3 = |event: &Event| event.peer.as_ref().is_some_and(|it| it.name.as_deref() == Some("e3"));
     watch
         .expect("e3 with a leader", |event| {
             is_about_e3(event) && event.state == State::Firing && event.group.leader.is_some()
         })
         .await;
-    let is_crash = |event: &AlertEvent| event.cause.as_ref().is_some_and(|it| it.kind == CauseKind::Crashed);
+    let is_crash = |event: &Event| event.cause.as_ref().is_some_and(|it| it.kind == CauseKind::Crashed);
     assert!(
         !watch.seen().iter().any(|seen| is_about_e3(&seen.event) && is_crash(&seen.event)),
         "{}",

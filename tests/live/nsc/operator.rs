@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use async_nats::{Client, ConnectOptions};
-use metawatch::shell::demo::binary::nats_server;
-use metawatch::shell::demo::process::{Process, Reaper, free_port};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::cluster::binary::nats_server;
+use crate::cluster::process::{Process, Reaper, free_port};
 use crate::cluster::tested_version;
 use crate::fixtures::commands::eventually;
 use crate::support::skipped;

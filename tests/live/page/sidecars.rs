@@ -5,15 +5,15 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 
-use metawatch::name::PeerId;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-use super::Browser;
+use crate::browser::Browser;
 use crate::cluster::LONG;
 use crate::cluster::application::{Application, assets};
+use crate::cluster::peer_id;
 use crate::cluster::sidecar::Sidecar;
 use crate::fixtures::accounts::with_accounts;
 use crate::fixtures::commands::eventually;
@@ -140,10 +140,7 @@ async fn reserve_watcher_shows_full_status() {
         samples.value("metawatch_streams_unavailable", &[]).parse().ok(),
         assets["impact"]["streams"]["unavailable"].as_u64()
     );
-    assert_eq!(
-        samples.value("metawatch_meta_peer_critical", &[("peer", PeerId::of_server(&lost).as_str())]),
-        "1"
-    );
+    assert_eq!(samples.value("metawatch_meta_peer_critical", &[("peer", peer_id(&lost).as_str())]), "1");
     assert_eq!(samples.value("metawatch_lost_total", &[("kind", "peer_messages")]), "0");
     commands_show(&url, assets).await;
 

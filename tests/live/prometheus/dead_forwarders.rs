@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::Status;
 use tokio::process::{Child, Command};
 
 use super::{deployed, filled, program, until};

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use metawatch::event::heartbeat::Status;
-use metawatch::shell::demo::process::Process;
+use metawatch::subscriber::Status;
 use serde_json::json;
 
 use super::{commands, root, shell};
+use crate::cluster::process::Process;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::fixtures::accounts::{sharing_alerts, with_accounts_of};

@@ -4,12 +4,12 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use metawatch::event::heartbeat::Status;
-use metawatch::shell::demo::process::free_port;
+use metawatch::subscriber::Status;
 use serde_json::{Value, json};
 
 use super::{commands, is_long_running, root, shell};
 use crate::cluster::application::Application;
+use crate::cluster::process::free_port;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG};
 use crate::fixtures::forward::Mock;

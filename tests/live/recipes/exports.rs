@@ -1,9 +1,9 @@
 //! Tests which accounts receive the alerts, and what an application can send to a watcher.
 
 use async_nats::RequestErrorKind;
-use metawatch::shell::demo::binary::nats_server;
 
 use super::*;
+use crate::cluster::binary::nats_server;
 use crate::cluster::tested_version;
 use crate::fixtures::BINARY;
 use crate::fixtures::accounts::with_service_exports;

@@ -2,9 +2,7 @@
 
 use std::path::Path;
 
-use metawatch::alert::State;
-use metawatch::check::{CauseKind, Severity};
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{CauseKind, Severity, State, Status};
 
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
@@ -57,7 +55,12 @@ async fn planned_stop_pages_if_server_returns_without_jetstream() {
     cluster.boot(&stopped).unwrap();
     let paged = watch.expect("a page", |event| event.severity == Severity::Critical).await.event;
     assert_eq!(paged.incident, planned.incident);
-    assert_eq!(paged.cause.map(|cause| cause.kind), Some(CauseKind::JetstreamDisabled), "{}", paged.summary);
+    assert_eq!(
+        paged.cause.clone().map(|cause| cause.kind),
+        Some(CauseKind::JetstreamDisabled),
+        "{}",
+        paged.summary
+    );
     assert!(
         paged.summary.contains("JetStream disabled") && !paged.summary.contains("not back"),
         "{}",

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use async_nats::ConnectOptions;
 use futures_util::StreamExt;
-use metawatch::shell::demo::binary::nats_server;
-use metawatch::shell::demo::process::{Process, Reaper, free_port};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
+use crate::cluster::binary::nats_server;
+use crate::cluster::process::{Process, Reaper, free_port};
 use crate::cluster::{Cluster, LONG, Layout, tested_version};
 
 /// Connects and sends a request, retrying both until it succeeds. Returns `None` on a timeout.

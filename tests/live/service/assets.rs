@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_nats::Client;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::Status;
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::Status;
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};

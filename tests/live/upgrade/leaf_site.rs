@@ -3,8 +3,7 @@
 
 use std::path::Path;
 
-use metawatch::check::Severity;
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::{Severity, Status};
 use serde_json::json;
 use tokio::time::sleep;
 

@@ -1,22 +1,25 @@
 //! Encrypted connections: which certificates they trust, and how they fail.
 
-use metawatch::shell::config::ConnectFlags;
-use metawatch::shell::failure::FailureKind;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair as TlsKey};
 
-use crate::fixtures::server::{Certificates, Server, fails, works};
+use super::{fails, flags_of, flags_with, secret, works};
+use crate::shell::failure::FailureKind;
+use crate::shell::nats::config::ConnectFlags;
+use crate::shell::tests::cluster::process::free_port;
+use crate::shell::tests::server::{Certificates, Server};
 
 #[tokio::test]
+#[ignore = "slow: tests/run runs it"]
 async fn tls_connects_or_explains_handshake_failure() {
     let mut server = Server::new();
     let certificates = Certificates::new(&server);
-    let ca = |ca: &str| ConnectFlags { tlsca: Some(ca.into()), ..server.flags() };
-    let (trusted, untrusted, blind) = (ca(&certificates.ca), ca(&certificates.other_ca), server.flags());
+    let ca = |ca: &str| ConnectFlags { tlsca: Some(ca.into()), ..flags_of(&server) };
+    let (trusted, untrusted, blind) = (ca(&certificates.ca), ca(&certificates.other_ca), flags_of(&server));
     let tls = FailureKind::Tls;
 
     server.start(&format!("tls {{ {} }}", certificates.server)).await;
     works("the authority", &server, trusted.clone()).await;
-    let scheme = ConnectFlags { tlsca: trusted.tlsca.clone(), ..server.flags_with("tls", "") };
+    let scheme = ConnectFlags { tlsca: trusted.tlsca.clone(), ..flags_with(&server, "tls", "") };
     works("the scheme", &server, scheme).await;
     fails("no authority", blind.clone(), tls, "signed by an unknown authority", "--tlsca").await;
     fails("another authority", untrusted, tls, "signed by an unknown authority", "--tlsca").await;
@@ -41,6 +44,7 @@ async fn tls_connects_or_explains_handshake_failure() {
 /// A self-signed certificate is trusted when passed as `--tlsca`. Without the flag, the error explains what
 /// is wrong.
 #[tokio::test]
+#[ignore = "slow: tests/run runs it"]
 async fn self_signed_certificate_is_trusted_only_with_tlsca() {
     let mut server = Server::new();
     let block = |name: &str, is_ca: IsCa| {
@@ -57,18 +61,19 @@ async fn self_signed_certificate_is_trusted_only_with_tlsca() {
     let yes = block("yes", IsCa::Ca(BasicConstraints::Unconstrained));
     for (what, (tls, cert)) in [("nothing of an authority", unspecified), ("CA:FALSE", no)] {
         server.start(&tls).await;
-        works(what, &server, ConnectFlags { tlsca: Some(cert), ..server.flags() }).await;
-        fails(what, server.flags(), FailureKind::Tls, "signed by an unknown authority", "--tlsca").await;
+        works(what, &server, ConnectFlags { tlsca: Some(cert), ..flags_of(&server) }).await;
+        fails(what, flags_of(&server), FailureKind::Tls, "signed by an unknown authority", "--tlsca").await;
         server.stop();
     }
     let (tls, cert) = yes;
     server.start(&tls).await;
-    let own = ConnectFlags { tlsca: Some(cert), ..server.flags() };
+    let own = ConnectFlags { tlsca: Some(cert), ..flags_of(&server) };
     works("CA:TRUE", &server, own).await;
-    fails("CA:TRUE", server.flags(), FailureKind::Tls, "uses a CA certificate", "CA:FALSE").await;
+    fails("CA:TRUE", flags_of(&server), FailureKind::Tls, "uses a CA certificate", "CA:FALSE").await;
 }
 
 #[tokio::test]
+#[ignore = "slow: tests/run runs it"]
 async fn mutual_tls_requires_trusted_client_certificate() {
     let mut server = Server::new();
     let certificates = Certificates::new(&server);
@@ -76,7 +81,7 @@ async fn mutual_tls_requires_trusted_client_certificate() {
         tlsca: Some(certificates.ca.clone()),
         tlscert: Some(pair.0.clone()),
         tlskey: Some(pair.1.clone()),
-        ..server.flags()
+        ..flags_of(&server)
     };
     let (mine, foreign) = (with(&certificates.client), with(&certificates.foreign));
     let none = ConnectFlags { tlscert: None, tlskey: None, ..mine.clone() };
@@ -86,4 +91,33 @@ async fn mutual_tls_requires_trusted_client_certificate() {
     works("a client certificate", &server, mine).await;
     fails("no certificate", none, FailureKind::Tls, "TLS", "--tlscert").await;
     fails("a foreign certificate", foreign, FailureKind::Tls, "TLS", "--tlscert").await;
+}
+
+#[tokio::test]
+#[ignore = "slow: tests/run runs it"]
+async fn tls_address_requires_tls_for_all_addresses() {
+    let plain = Server::with("trace: true").await;
+    let flags = |first: &str, second: &str| ConnectFlags {
+        server: secret(&format!(
+            "{first}127.0.0.1:{},{second}127.0.0.1:{}",
+            free_port().unwrap(),
+            plain.port
+        )),
+        ..flags_of(&plain)
+    };
+    for scheme in ["", "nats://"] {
+        fails(scheme, flags("tls://", scheme), FailureKind::Tls, "does not offer TLS", "every address").await;
+    }
+    assert!(!plain.log().contains("CONNECT"), "{}", plain.log());
+    works("no tls:// address", &plain, flags("nats://", "nats://")).await;
+}
+
+#[tokio::test]
+#[ignore = "slow: tests/run runs it"]
+async fn tlsfirst_hint_names_handshake_first() {
+    let mut server = Server::new();
+    let certificates = Certificates::new(&server);
+    server.start(&format!("tls {{ {} }}", certificates.server)).await;
+    let flags = ConnectFlags { tlsfirst: true, tlsca: Some(certificates.ca), ..flags_of(&server) };
+    fails("INFO before TLS", flags, FailureKind::Tls, "not TLS", "handshake_first").await;
 }

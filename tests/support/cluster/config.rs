@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use metawatch::shell::demo::process::free_port;
+use super::process::free_port;
 
 /// The settings of one server.
 #[derive(Clone, Debug)]

@@ -7,15 +7,21 @@
 
 pub mod application;
 pub mod background;
+#[path = "../../../src/shell/demo/binary.rs"]
+pub mod binary;
 pub mod capacity;
 pub mod config;
 pub mod delay;
 pub mod disk;
 pub mod pods;
+#[path = "../../../src/shell/demo/process.rs"]
+pub mod process;
 pub mod proxy;
 pub mod sidecar;
 pub mod slow_auth;
 pub mod tiny_disk;
+mod version;
+pub mod wait;
 pub mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,29 +32,28 @@ use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
 use capacity::Slot;
 use config::Ports;
 pub use config::{Layout, Node, User};
 use delay::Distance;
-pub use metawatch::shell::demo::binary;
-use metawatch::shell::demo::process::{Process, Reaper};
+use process::{Process, Reaper};
 pub use proxy::Mode;
 use proxy::Proxy;
-
-/// The timeout of every wait: long enough for a slow and noisy machine.
-pub const LONG: Duration = Duration::from_secs(90);
+pub use version::tested_version;
+pub use wait::LONG;
 
 const PING_JSZ: &str = "$SYS.REQ.SERVER.PING.JSZ";
 
 /// How long a new cluster may take to become healthy before it is discarded and started again.
 const FIRST_BOOT: Duration = Duration::from_secs(30);
 
-/// Returns `$METAWATCH_TEST_VERSION`, the server version for tests that don't need a specific one. `None`
-/// selects the default server.
-pub fn tested_version() -> Option<String> {
-    std::env::var("METAWATCH_TEST_VERSION").ok().filter(|version| !version.is_empty())
+/// Returns the ID that a server with this name has in every Raft group.
+pub fn peer_id(name: &str) -> String {
+    let digits: Vec<char> = ('0'..='9').chain('A'..='Z').chain('a'..='z').collect();
+    Sha256::digest(name)[..8].iter().map(|byte| digits[usize::from(*byte) % digits.len()]).collect()
 }
 
 /// A running set of test servers.
@@ -317,7 +322,7 @@ impl Cluster {
     pub async fn peer_remove(&self, name: &str) -> io::Result<()> {
         // Send the peer ID too, because a leader that started after the peer died doesn't know the peer's
         // name.
-        let id = metawatch::name::PeerId::of_server(name);
+        let id = peer_id(name);
         let request = serde_json::json!({"peer": name, "peer_id": id}).to_string();
         let reply = self.api("$JS.API.SERVER.REMOVE", request).await?;
         if reply.get("success") == Some(&Value::Bool(true)) {

@@ -8,7 +8,7 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::Status;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 

@@ -1,30 +1,19 @@
-//! An in-process watcher for a test cluster, and a subscriber that collects the published events and
-//! heartbeats.
+//! A watcher for a test cluster, and a subscriber that collects the published events and heartbeats.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
-use metawatch::alert::{AlertRules, State};
-use metawatch::event::heartbeat::Status;
-use metawatch::event::{AlertEvent, Heartbeat, Monitor, PREFIX};
-use metawatch::pipeline::Settings;
-use metawatch::rules::Rules;
-use metawatch::shell::config::{ConnectConfig, ConnectFlags, Env};
-use metawatch::shell::daemon::{self, RunOptions};
-use metawatch::shell::http::HttpOptions;
-use metawatch::shell::publish::Mode;
-use metawatch::shell::state_file::StateLocation;
-use tokio::sync::{mpsc, oneshot};
-use tokio::task::{JoinHandle, JoinSet};
+use metawatch::subscriber::{Event, Heartbeat, State, Status};
+use tokio::sync::mpsc;
+use tokio::task::{JoinSet, spawn_blocking};
 
-use super::background::Background;
+use super::sidecar::Sidecar;
 use super::{Cluster, LONG};
-
-static SCHEMA: LazyLock<serde_json::Value> = LazyLock::new(|| AlertEvent::schema().to_value());
 
 /// An event that arrived at the subscriber.
 #[derive(Clone, Debug)]
@@ -36,23 +25,16 @@ pub struct Seen {
     pub summary: String,
     /// The event's `description`, which is the long form of the summary.
     pub description: String,
-    pub event: AlertEvent,
+    pub event: Event,
 }
 
-/// A subscriber with the messages that it has received, and optionally an in-process watcher.
+/// A subscriber with the messages that it has received, and optionally a watcher, which is killed on drop.
 pub struct Watch {
     events: mpsc::Receiver<Seen>,
     heartbeats: mpsc::Receiver<Heartbeat>,
     seen: Vec<Seen>,
-    daemon: Option<Daemon>,
+    watcher: Option<Sidecar>,
     _subscribers: JoinSet<()>,
-}
-
-/// A watcher inside the test process. It has its own thread, so that a slow poll doesn't delay the test.
-struct Daemon {
-    stop: oneshot::Sender<()>,
-    task: JoinHandle<()>,
-    _thread: Background,
 }
 
 /// The options of metawatch that a test can choose.
@@ -66,8 +48,8 @@ pub struct Watching {
     pub interval: Duration,
     /// The address of the status page (`--listen`).
     pub listen: Option<SocketAddr>,
-    /// The enabled checks and their thresholds.
-    pub rules: Rules,
+    /// More flags of `metawatch run`, separated by spaces.
+    pub flags: &'static str,
 }
 
 impl Default for Watching {
@@ -78,81 +60,36 @@ impl Default for Watching {
             inbox_prefix: None,
             interval: Duration::from_secs(1),
             listen: None,
-            rules: Rules::default(),
+            flags: "",
         }
     }
 }
 
-/// Returns the settings of metawatch for this `interval`.
-pub fn settings(interval: Duration) -> Settings {
-    Settings {
-        rules: Rules { interval, ..Rules::default() },
-        life: AlertRules::default(),
-        monitor: Monitor {
-            name: "metawatch".to_owned(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            instance: "test".to_owned(),
-        },
-        prefix: PREFIX.to_owned(),
-    }
-}
-
 impl Cluster {
-    /// Returns the configuration with which a client of this user connects.
-    pub fn connection(&self, watching: &Watching) -> io::Result<ConnectConfig> {
-        let servers = if watching.servers.is_empty() { self.urls() } else { watching.servers.clone() };
-        let flags = ConnectFlags {
-            server: Some(servers.into()),
-            user: Some(watching.user.into()),
-            password: Some(watching.user.into()),
-            inbox_prefix: watching.inbox_prefix.map(str::to_owned),
-            no_context: true,
-            ..ConnectFlags::default()
-        };
-        let nothing: [(&str, &str); 0] = [];
-        ConnectConfig::resolve(&flags, &Env::new(nothing)).map_err(io::Error::other)
-    }
-
-    /// Starts an in-process watcher and a subscriber. Both retry until a server is reachable.
+    /// Starts a watcher without a state file, and a subscriber. Both retry until a server is reachable.
     pub async fn watch(&self, watching: Watching) -> io::Result<Watch> {
-        let config = self.connection(&watching)?;
-        let (events, subscribers, heartbeats) = self.subscribe(&watching).await?;
-        let (stop, stopped) = oneshot::channel::<()>();
-        let interval = watching.interval;
-        let options = RunOptions {
-            settings: Settings { rules: Rules { interval, ..watching.rules.clone() }, ..settings(interval) },
-            system: None,
-            state: StateLocation::Nowhere,
-            alerts: None,
-            mode: Mode::Core,
-            record: None,
-            page: watching.listen.map(|listen| HttpOptions { listen, hosts: Vec::new() }),
-            notify: None,
-        };
-        let thread = Background::start()?;
-        let task = thread.spawn(async move {
-            let shutdown = async {
-                // If the `Watch` is dropped, skip the graceful shutdown: the watcher dies with its thread, as
-                // in a crash.
-                if stopped.await.is_err() {
-                    std::future::pending::<()>().await;
-                }
-            };
-            daemon::run(&config, options, shutdown).await.expect("metawatch runs until it is stopped");
-        });
+        let Watching { user, inbox_prefix, interval, listen, flags, .. } = watching;
+        let mut arguments =
+            format!("--state none --user {user} --password {user} --interval {interval:?} {flags}");
+        arguments.extend(inbox_prefix.map(|prefix| format!(" --inbox-prefix {prefix}")));
+        arguments.extend(listen.map(|address| format!(" --listen {address}")));
+        let arguments: Vec<&str> = arguments.split_whitespace().collect();
+        let (program, servers) = (Path::new(env!("CARGO_BIN_EXE_metawatch")), self.servers_of(&watching));
+        let watch = self.observe(watching).await?;
         Ok(Watch {
-            events,
-            heartbeats,
-            seen: Vec::new(),
-            daemon: Some(Daemon { stop, task, _thread: thread }),
-            _subscribers: subscribers,
+            watcher: Some(Sidecar::start(self, program, "metawatch", &servers, &arguments)?),
+            ..watch
         })
     }
 
-    /// Starts only the subscriber, for tests that run their watchers as separate processes.
+    fn servers_of(&self, watching: &Watching) -> String {
+        if watching.servers.is_empty() { self.urls() } else { watching.servers.clone() }
+    }
+
+    /// Starts only the subscriber, for tests that start their own watchers.
     pub async fn observe(&self, watching: Watching) -> io::Result<Watch> {
         let (events, subscribers, heartbeats) = self.subscribe(&watching).await?;
-        Ok(Watch { events, heartbeats, seen: Vec::new(), daemon: None, _subscribers: subscribers })
+        Ok(Watch { events, heartbeats, seen: Vec::new(), watcher: None, _subscribers: subscribers })
     }
 
     /// Starts a subscriber with a connection to every server, so that it misses nothing while one of the
@@ -161,7 +98,7 @@ impl Cluster {
         &self,
         watching: &Watching,
     ) -> io::Result<(mpsc::Receiver<Seen>, JoinSet<()>, mpsc::Receiver<Heartbeat>)> {
-        let servers = if watching.servers.is_empty() { self.urls() } else { watching.servers.clone() };
+        let servers = self.servers_of(watching);
         // The users `app` and `monitor` are outside the system account, so subscribe as them to see what
         // their account receives.
         let user = if matches!(watching.user, "app" | "monitor") { watching.user } else { "admin" };
@@ -224,24 +161,17 @@ impl Subscription {
 fn event(message: &async_nats::Message) -> Seen {
     let headers = message.headers.clone().unwrap_or_default();
     let summary = headers.get("Metawatch-Summary").map(ToString::to_string).unwrap_or_default();
-    let event: AlertEvent = serde_json::from_slice(&message.payload).expect("an alert event is JSON");
-    // Check that the published JSON has no fields that are missing from the schema.
-    let mut sent: serde_json::Value =
-        serde_json::from_slice(&message.payload).expect("an alert event is JSON");
-    let typed = serde_json::json!(event);
-    // Some fields are in the schema but not in the public `AlertEvent`, where adding them would be a breaking
-    // change. Leave them out of the comparison.
-    let is_detail = |key: &String| typed.get(key).is_none() && SCHEMA["properties"].get(key).is_some();
-    sent.as_object_mut().expect("an object").retain(|key, _| !is_detail(key));
-    assert_eq!(typed, sent, "the event is not what its schema says");
-    let document: serde_json::Value = serde_json::from_slice(&message.payload).unwrap_or_default();
-    let description = document["description"].as_str().unwrap_or_default().to_owned();
+    let event: Event = serde_json::from_slice(&message.payload).expect("an alert event is JSON");
+    // The schema is derived from the fields of `Event`, so this finds any published field that it lacks.
+    let sent: serde_json::Value = serde_json::from_slice(&message.payload).expect("an alert event is JSON");
+    assert_eq!(serde_json::json!(event), sent, "the event is not what its schema says");
+    let description = event.details.description.clone().unwrap_or_default();
     Seen { at: Instant::now(), subject: message.subject.to_string(), summary, description, event }
 }
 
 impl Watch {
     /// Waits for a matching event. The events before it remain available from [`Self::seen`].
-    pub async fn expect(&mut self, what: &str, is_expected: impl Fn(&AlertEvent) -> bool) -> Seen {
+    pub async fn expect(&mut self, what: &str, is_expected: impl Fn(&Event) -> bool) -> Seen {
         let deadline = tokio::time::Instant::from_std(Instant::now() + LONG);
         loop {
             match tokio::time::timeout_at(deadline, self.events.recv()).await {
@@ -316,11 +246,13 @@ impl Watch {
         self.seen().iter().map(line).collect()
     }
 
-    /// Stops the in-process watcher gracefully, if there is one, and returns all the alert events received.
+    /// Stops the watcher gracefully, if there is one, and returns all the alert events received.
     pub async fn stop(mut self) -> Vec<Seen> {
-        if let Some(daemon) = self.daemon.take() {
-            daemon.stop.send(()).ok();
-            daemon.task.await.expect("metawatch ends in an orderly way");
+        if let Some(mut watcher) = self.watcher.take() {
+            watcher.signal("TERM").expect("a signal");
+            let exit = spawn_blocking(move || (watcher.wait().expect("an exit"), watcher.log()));
+            let (code, log) = exit.await.expect("no panic");
+            assert_eq!(code, Some(0), "{log}");
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
         self.seen().to_vec()

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use metawatch::shell::demo::binary::nats_server;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use super::topology::{Site, Topology};
+use crate::cluster::binary::nats_server;
 use crate::network::client::{WAIT_LIMIT, connect, request, retry};
 use crate::network::hosts::{Hosts, OUTSIDE, Rule, address};
 use crate::network::receivers::Receivers;

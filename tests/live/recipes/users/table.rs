@@ -9,8 +9,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use async_nats::ConnectOptions;
-use metawatch::shell::demo::binary::nats_server;
-use metawatch::shell::demo::process::{Process, Reaper, free_port};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -18,6 +16,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{blocks, extra_server, password, request_until_ok, watcher};
 use crate::cluster::LONG;
+use crate::cluster::binary::nats_server;
+use crate::cluster::process::{Process, Reaper, free_port};
 use crate::forward_restart::wait_until;
 
 const VERSIONS: [&str; 2] = ["2.10.25", "2.15.1"];
