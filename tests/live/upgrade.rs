@@ -1,8 +1,6 @@
 //! Follows the manual's upgrade procedure from the previous release, during an outage. Run it before each
 //! release.
 
-mod leaf_site;
-
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -95,7 +93,7 @@ async fn upgrade_during_outage_pages_once() {
     assert!(!logs.contains("heartbeats have resumed"), "{logs}");
 }
 
-/// Up to 1.0.2, META_105 was a warning, so the upgrade raises the severity of an open incident.
+/// The open incident is META_105, which depends on what the previous release has saved about the streams.
 #[tokio::test]
 #[ignore = "needs the program of the previous release, named by METAWATCH_OLD"]
 async fn upgrade_with_lost_streams_pages_once() {

@@ -1,6 +1,8 @@
 //! Tests of the shell that need its private types, with real servers or a browser. They are compiled into the
 //! crate, which has no binary to run. A test that needs only the binary belongs in `tests/live`.
 
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
 mod connect;
 mod delivery;
 mod page;

@@ -1,10 +1,9 @@
-//! Checks that a running watcher keeps the interfaces of earlier releases, and works alongside their
-//! watchers.
+//! Checks that a running watcher keeps the interfaces of earlier releases, and works alongside the
+//! previous release's watchers.
 //!
 //! A `Surface` is a list of the interfaces that users can depend on, such as subjects, JSON fields and
 //! metrics.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -30,25 +29,9 @@ fn start(cluster: &Cluster, binary: &Path, number: usize) -> Sidecar {
     Sidecar::start(cluster, binary, &format!("watcher-{number}"), &servers.join(","), &[]).unwrap()
 }
 
-/// Returns the names of the watchers that publish a heartbeat in the next 5 seconds.
-async fn active_watchers(heartbeats: &mut async_nats::Subscriber) -> BTreeSet<String> {
-    let mut active_watchers = BTreeSet::new();
-    while heartbeats.next().now_or_never().is_some() {}
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    while let Some(Some(message)) = heartbeats.next().now_or_never() {
-        let beat: serde_json::Value = serde_json::from_slice(&message.payload).unwrap();
-        active_watchers.insert(beat["monitor"]["name"].as_str().unwrap().to_owned());
-    }
-    active_watchers
-}
-
 /// Runs two watchers, stops a follower, and collects the subjects, JSON fields, HTTP routes and metrics that
 /// they expose, until `is_enough` returns true.
-async fn surface_of_watchers(
-    program: &Path,
-    with_page: bool,
-    is_enough: impl Fn(&Surface, u32) -> bool,
-) -> Surface {
+async fn surface_of_watchers(program: &Path, is_enough: impl Fn(&Surface, u32) -> bool) -> Surface {
     let mut cluster = three().await;
     let follower = cluster.follower("").await.unwrap();
     let other = cluster.follower(&follower).await.unwrap();
@@ -61,7 +44,7 @@ async fn surface_of_watchers(
         // With `--system`, the generated system ID becomes an alias of that name, so the optional field
         // `system_aliases` appears in the messages.
         let listen = ["--listen", &page.to_string(), "--system", "test"];
-        (Sidecar::start(&cluster, program, name, &url, if with_page { &listen } else { &[] }).unwrap(), page)
+        (Sidecar::start(&cluster, program, name, &url, &listen).unwrap(), page)
     });
     let mut surface = Surface::default();
     for second in 0..90 {
@@ -86,7 +69,7 @@ async fn surface_of_watchers(
             let headers = message.headers.iter().flat_map(async_nats::HeaderMap::iter);
             surface.0.extend(headers.map(|(name, _)| format!("{subject} header {name}")));
         }
-        if with_page && !cluster.runs(&follower) {
+        if !cluster.runs(&follower) {
             for (_, page) in &watchers {
                 add_pages(&mut surface, *page).await;
             }
@@ -138,8 +121,7 @@ async fn add_pages(surface: &mut Surface, address: SocketAddr) {
 #[tokio::test]
 async fn released_watcher_interfaces_still_exist() {
     let surface =
-        surface_of_watchers(Path::new(NEW), true, |surface, _| surface.missing("watchers.txt").is_empty())
-            .await;
+        surface_of_watchers(Path::new(NEW), |surface, _| surface.missing("watchers.txt").is_empty()).await;
     let missing = surface.missing("watchers.txt");
     assert!(missing.is_empty(), "{missing:#?}");
 }
@@ -151,7 +133,7 @@ async fn starts_with_state_files_of_earlier_releases() {
     let cluster = three().await;
     for release in [
         "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2", "be830ff", "0ae168f",
-        "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833", "4902ce3",
+        "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833", "4902ce3", "cfbede3",
     ] {
         start_with_files_of(release, &cluster).await;
     }
@@ -186,13 +168,12 @@ async fn start_with_files_of(release: &str, cluster: &Cluster) {
 #[tokio::test]
 #[ignore = "writes a list for a release: see tests/data/releases/README.md"]
 async fn write_release_snapshot_of_watchers() {
-    let with_page = std::env::var("RELEASE").unwrap() != "ae79cf5";
-    surface_of_watchers(&released_program(), with_page, |_, second| second == 12).await.write("watchers.txt");
+    surface_of_watchers(&released_program(), |_, second| second == 12).await.write("watchers.txt");
 }
 
 #[tokio::test]
-#[ignore = "needs the program of 56180db, named by METAWATCH_OLD"]
-async fn incident_handover_with_release_56180db() {
+#[ignore = "needs the program of the previous release, named by METAWATCH_OLD"]
+async fn incident_handover_with_previous_release() {
     let (old, mut cluster) = (released_program(), three().await);
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let mut active = start(&cluster, &old, 0);
@@ -214,55 +195,4 @@ async fn incident_handover_with_release_56180db() {
     }
     cluster.boot(&follower).unwrap();
     assert_eq!(watch.expect_peer(&follower, State::Resolved).await.event.incident, incident);
-}
-
-/// Release ae79cf5 and this build use different election protocols, so each has an active watcher until all
-/// are upgraded. Meanwhile, an alert fires at most twice, and a new watcher logs the incompatibility.
-#[tokio::test]
-#[ignore = "needs the program of ae79cf5, named by METAWATCH_OLD"]
-async fn mixed_watchers_with_release_ae79cf5() {
-    let old = released_program();
-    let mut cluster = three().await;
-    let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    let admin = cluster.admin().await.unwrap();
-    let mut heartbeats = admin.subscribe("metawatch.heartbeat").await.unwrap();
-    let mut old_watchers: Vec<Sidecar> = (0..2).map(|number| start(&cluster, &old, number)).collect();
-    let new_watchers: Vec<Sidecar> = (2..4).map(|number| start(&cluster, Path::new(NEW), number)).collect();
-    tokio::time::sleep(Duration::from_secs(8)).await;
-    let both = active_watchers(&mut heartbeats).await;
-    assert_eq!(both.len(), 2, "{both:?}");
-
-    let follower = cluster.follower("").await.unwrap();
-    cluster.kill(&follower).unwrap();
-    watch.expect_peer(&follower, State::Firing).await;
-    tokio::time::sleep(Duration::from_secs(6)).await;
-    let fired: BTreeSet<String> = watch
-        .seen()
-        .iter()
-        .filter(|seen| seen.event.state == State::Firing)
-        .map(|seen| seen.event.incident.clone())
-        .collect();
-    assert!((1..=2).contains(&fired.len()), "{fired:?}");
-    let reported = |sidecar: &Sidecar| sidecar.log().contains("is running an incompatible version");
-    assert!(new_watchers.iter().any(reported), "{}", new_watchers[0].log());
-
-    // Upgrade the old watchers one at a time, keeping their state files.
-    for (number, sidecar) in old_watchers.iter_mut().enumerate() {
-        sidecar.signal("TERM").unwrap();
-        assert_eq!(sidecar.wait().unwrap(), Some(0), "{}", sidecar.log());
-        *sidecar = start(&cluster, Path::new(NEW), number);
-    }
-    watch.expect_heartbeat("four watchers", |beat| beat.watchers == 4 && beat.incidents > 0).await;
-    let one = active_watchers(&mut heartbeats).await;
-    assert_eq!(one.len(), 1, "{one:?}");
-    cluster.boot(&follower).unwrap();
-    watch.expect_peer(&follower, State::Resolved).await;
-    tokio::time::sleep(Duration::from_secs(4)).await;
-    // Every incident that fired must be resolved, either itself or as part of the incident that it was merged
-    // into.
-    let seen = watch.stop().await;
-    let over = seen.iter().filter(|seen| seen.event.state == State::Resolved);
-    let over: BTreeSet<&String> =
-        over.flat_map(|seen| std::iter::once(&seen.event.incident).chain(&seen.event.merged)).collect();
-    assert!(fired.iter().all(|incident| over.contains(incident)), "{fired:?} {over:?}");
 }
