@@ -43,5 +43,5 @@ pub mod commands;
 pub mod demo;
 
 #[path = "../../tests/shell/mod.rs"]
-#[cfg(all(test, feature = "cli"))]
+#[cfg(all(test, unix, feature = "cli"))]
 mod tests;

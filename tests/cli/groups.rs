@@ -1,9 +1,9 @@
 //! Checks that `--group` shows only what concerns the selected groups.
 
-use metawatch::name::PeerId;
 use serde_json::{Value, json};
 
 use super::{check, healthy, lines, one_offline, peer_reply, row, run};
+use crate::cluster::peer_id;
 
 /// Moves replies into a JetStream domain. The servers keep their names, so names repeat across domains, as
 /// they do when a Helm chart is installed twice.
@@ -54,7 +54,7 @@ fn remarks_about_b() -> Vec<(String, &'static str)> {
         with_healthy_a(replies, &[])
     };
     let full = json!({"type": "io.nats.jetstream.advisory.v1.server_out_of_space", "server": "s2", "server_id": "Ns2b", "domain": "b"});
-    let elected = json!({"type": "io.nats.jetstream.advisory.v1.domain_leader_elected", "leader": PeerId::of_server("stranger").as_str(), "domain": "b"});
+    let elected = json!({"type": "io.nats.jetstream.advisory.v1.domain_leader_elected", "leader": peer_id("stranger"), "domain": "b"});
     vec![
         (with_healthy_a(listing_itself(), &[]), "lists itself"),
         (with_healthy_a(with_duplicate_name(), &[]), "two servers are responding as s2"),

@@ -11,9 +11,9 @@ mod usage;
 mod verdicts;
 mod version;
 
-use metawatch::name::PeerId;
 use serde_json::{Value, json};
 
+use crate::cluster::peer_id;
 use crate::fixtures::program::{CommandOutput, finish, metawatch, run};
 
 /// Runs `metawatch` and asserts its exit code. Stdout must contain each text in `out`, stderr must contain
@@ -33,9 +33,18 @@ fn check(arguments: &[&str], input: &str, code: i32, out: &[&str], err: &[&str])
     output
 }
 
+/// Returns the codes of all checks, from the error for an unknown one.
+fn check_codes() -> Vec<String> {
+    let error = run(&["check", "--from", "-", "--checks", "x"], "").err;
+    let codes = regex::Regex::new(r"\b[A-Z]+_\d{3}\b").unwrap();
+    let codes: Vec<String> = codes.find_iter(&error).map(|code| code.as_str().to_owned()).collect();
+    assert!(codes.len() > 20, "{error}");
+    codes
+}
+
 /// Returns a healthy entry of a leader's peer list, with the fields in `more` overridden.
 fn row(name: &str, more: Value) -> Value {
-    let mut row = json!({"name": name, "peer": PeerId::of_server(name).as_str(), "current": true, "active": 500_000_000});
+    let mut row = json!({"name": name, "peer": peer_id(name), "current": true, "active": 500_000_000});
     for (key, value) in more.as_object().into_iter().flatten() {
         row[key] = value.clone();
     }
@@ -53,7 +62,7 @@ fn peer_reply(name: &str, leader: Option<&str>, size: usize, rows: &[Value]) -> 
     let mut meta = json!({"name": "c1", "cluster_size": size});
     if let Some(leader) = leader {
         meta["leader"] = json!(leader);
-        meta["peer"] = json!(PeerId::of_server(leader).as_str());
+        meta["peer"] = json!(peer_id(leader));
     }
     if !rows.is_empty() {
         meta["replicas"] = json!(rows);

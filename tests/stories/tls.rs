@@ -1,89 +1,21 @@
-//! Encrypted connections: which certificates they trust, and how they fail.
+//! A command connects with mutual TLS. `tests/shell/connect/tls.rs` has the other ways to succeed and fail.
 
-use metawatch::shell::config::ConnectFlags;
-use metawatch::shell::failure::FailureKind;
-use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair as TlsKey};
-
-use crate::fixtures::server::{Certificates, Server, fails, works};
+use crate::fixtures::program::run;
+use crate::fixtures::server::{Certificates, Server};
 
 #[tokio::test]
-async fn tls_connects_or_explains_handshake_failure() {
+async fn mutual_tls_requires_trust_in_both_directions() {
     let mut server = Server::new();
-    let certificates = Certificates::new(&server);
-    let ca = |ca: &str| ConnectFlags { tlsca: Some(ca.into()), ..server.flags() };
-    let (trusted, untrusted, blind) = (ca(&certificates.ca), ca(&certificates.other_ca), server.flags());
-    let tls = FailureKind::Tls;
-
-    server.start(&format!("tls {{ {} }}", certificates.server)).await;
-    works("the authority", &server, trusted.clone()).await;
-    let scheme = ConnectFlags { tlsca: trusted.tlsca.clone(), ..server.flags_with("tls", "") };
-    works("the scheme", &server, scheme).await;
-    fails("no authority", blind.clone(), tls, "signed by an unknown authority", "--tlsca").await;
-    fails("another authority", untrusted, tls, "signed by an unknown authority", "--tlsca").await;
-    server.stop();
-
-    server.start(&format!("tls {{ {} }}", certificates.elsewhere)).await;
-    fails("another name", trusted.clone(), tls, "not valid for \"127.0.0.1\"", "--server").await;
-    server.stop();
-
-    server.start("").await;
-    fails("a plain server", trusted.clone(), tls, "TLS", "not use TLS").await;
-    let first = ConnectFlags { tlsfirst: true, ..trusted.clone() };
-    fails("a plain server, TLS first", first.clone(), tls, "TLS", "not use TLS").await;
-    server.stop();
-
-    server.start(&format!("tls {{ {}, handshake_first: true }}", certificates.server)).await;
-    works("TLS first", &server, first).await;
-    fails("a server that wants TLS first", trusted, FailureKind::Unreachable, "127.0.0.1", "--tlsfirst")
-        .await;
-}
-
-/// A self-signed certificate is trusted when passed as `--tlsca`. Without the flag, the error explains what
-/// is wrong.
-#[tokio::test]
-async fn self_signed_certificate_is_trusted_only_with_tlsca() {
-    let mut server = Server::new();
-    let block = |name: &str, is_ca: IsCa| {
-        let key = TlsKey::generate().expect("a key");
-        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("parameters");
-        params.is_ca = is_ca;
-        let certificate = params.self_signed(&key).expect("a certificate");
-        let cert = server.write(&format!("{name}.pem"), &certificate.pem());
-        let key = server.write(&format!("{name}.key"), &key.serialize_pem());
-        (format!("tls {{ cert_file: {cert:?}, key_file: {key:?} }}"), cert)
-    };
-    let unspecified = block("unsaid", IsCa::NoCa);
-    let no = block("no", IsCa::ExplicitNoCa);
-    let yes = block("yes", IsCa::Ca(BasicConstraints::Unconstrained));
-    for (what, (tls, cert)) in [("nothing of an authority", unspecified), ("CA:FALSE", no)] {
-        server.start(&tls).await;
-        works(what, &server, ConnectFlags { tlsca: Some(cert), ..server.flags() }).await;
-        fails(what, server.flags(), FailureKind::Tls, "signed by an unknown authority", "--tlsca").await;
-        server.stop();
+    let Certificates { ca, other_ca, server: pair, client, foreign, .. } = Certificates::new(&server);
+    server.start(&format!("tls {{ {pair}, ca_file: {ca:?}, verify: true, timeout: 60 }}")).await;
+    let url = server.url();
+    for (ca, (cert, key), expected) in [
+        (&ca, &client, r#""topic":"connection","outcome":"ok""#),
+        (&other_ca, &client, "signed by an unknown authority"),
+        (&ca, &foreign, "--tlscert"),
+    ] {
+        let doctor = ["doctor", "--format", "json", "--state", "none", "--server", &url];
+        let output = run(&[&doctor[..], &["--tlsca", ca, "--tlscert", cert, "--tlskey", key]].concat(), "");
+        assert!(output.out.contains(expected), "no {expected:?} in {output:?}");
     }
-    let (tls, cert) = yes;
-    server.start(&tls).await;
-    let own = ConnectFlags { tlsca: Some(cert), ..server.flags() };
-    works("CA:TRUE", &server, own).await;
-    fails("CA:TRUE", server.flags(), FailureKind::Tls, "uses a CA certificate", "CA:FALSE").await;
-}
-
-#[tokio::test]
-async fn mutual_tls_requires_trusted_client_certificate() {
-    let mut server = Server::new();
-    let certificates = Certificates::new(&server);
-    let with = |pair: &(String, String)| ConnectFlags {
-        tlsca: Some(certificates.ca.clone()),
-        tlscert: Some(pair.0.clone()),
-        tlskey: Some(pair.1.clone()),
-        ..server.flags()
-    };
-    let (mine, foreign) = (with(&certificates.client), with(&certificates.foreign));
-    let none = ConnectFlags { tlscert: None, tlskey: None, ..mine.clone() };
-    server
-        .start(&format!("tls {{ {}, ca_file: {:?}, verify: true }}", certificates.server, certificates.ca))
-        .await;
-    works("a client certificate", &server, mine).await;
-    fails("no certificate", none, FailureKind::Tls, "TLS", "--tlscert").await;
-    fails("a foreign certificate", foreign, FailureKind::Tls, "TLS", "--tlscert").await;
 }

@@ -12,16 +12,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use metawatch::alert::AlertRules;
-use metawatch::event::{AlertEvent, Monitor, PREFIX};
+use metawatch::event::{Monitor, PREFIX};
 use metawatch::pipeline::{Pipeline, Settings};
 use metawatch::rules::Rules;
+use metawatch::subscriber::Event;
 use serde_json::Value;
 
 /// The commits of all releases, oldest first. Each has a directory in `tests/data/releases`.
-pub(crate) const RELEASES: [&str; 19] = [
+pub(crate) const RELEASES: [&str; 20] = [
     "ae79cf5", "56180db", "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2",
     "be830ff", "0ae168f", "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833",
-    "4902ce3",
+    "4902ce3", "cfbede3",
 ];
 
 /// Durations that reach exactly 2^64 seconds, on which humantime 2.4 panics.
@@ -144,7 +145,7 @@ pub(crate) fn pipeline_with(rules: Rules, life: AlertRules) -> Pipeline {
 
 /// Returns a label for what an event is about: a peer's name or "the group", prefixed with the group's name
 /// unless that is `default`.
-pub(crate) fn about(event: &AlertEvent) -> String {
+pub(crate) fn about(event: &Event) -> String {
     let peer = event.peer.as_ref().map_or("the group".to_owned(), |peer| {
         peer.name.clone().unwrap_or_else(|| format!("peer {}", peer.id))
     });
@@ -185,7 +186,7 @@ impl Random {
 }
 
 /// Parses an alert event's JSON, and replaces its summary with the longer `description`.
-pub(crate) fn with_full_summary(document: impl serde::Serialize) -> AlertEvent {
+pub(crate) fn with_full_summary(document: impl serde::Serialize) -> Event {
     let mut document = serde_json::to_value(document).expect("JSON");
     if let Some(description) = document.get("description").cloned() {
         document["summary"] = description;
@@ -195,7 +196,7 @@ pub(crate) fn with_full_summary(document: impl serde::Serialize) -> AlertEvent {
 
 /// Returns all texts of an event: the summary, the evidence for its cause, the advice with its commands, and
 /// the diagnosis.
-pub(crate) fn texts(event: &AlertEvent) -> Vec<String> {
+pub(crate) fn texts(event: &Event) -> Vec<String> {
     let mut texts = vec![event.summary.clone()];
     texts.extend(event.cause.iter().flat_map(|cause| cause.because.clone()));
     for advice in &event.advice {

@@ -12,8 +12,9 @@ use crate::cluster::application::Application;
 use crate::cluster::sidecar::Sidecar;
 use crate::fixtures::accounts::shipped;
 use crate::fixtures::commands::eventually;
-use crate::fixtures::http::{free_address, read_to_end};
+use crate::fixtures::http::free_address;
 use crate::fixtures::{BINARY, three};
+use crate::support::raw_http::read_to_end;
 use crate::support::skipped;
 
 const PRIVATE: [&str; 3] = ["/", "/status.json", "/events"];
