@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{check, healthy, lines, one_offline, peer_reply, row, run};
+use super::{check, healthy, lines, peer_reply, row, run};
 use crate::cluster::peer_id;
 
 /// Moves replies into a JetStream domain. The servers keep their names, so names repeat across domains, as

@@ -165,7 +165,7 @@ fn event(message: &async_nats::Message) -> Seen {
     // The schema is derived from the fields of `Event`, so this finds any published field that it lacks.
     let sent: serde_json::Value = serde_json::from_slice(&message.payload).expect("an alert event is JSON");
     assert_eq!(serde_json::json!(event), sent, "the event is not what its schema says");
-    let description = event.details.description.clone().unwrap_or_default();
+    let description = event.description.clone().unwrap_or_default();
     Seen { at: Instant::now(), subject: message.subject.to_string(), summary, description, event }
 }
 
