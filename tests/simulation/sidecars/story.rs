@@ -306,7 +306,15 @@ impl Story {
     }
 
     pub(super) fn carry_out(&mut self, who: usize, effect: Effect, now: Stamp) {
-        let after = self.random_delay();
+        // The inventory and the auxiliary files draw from `delays`, so that they don't change a seed's other faults.
+        let has_own_delay = matches!(
+            effect,
+            Effect::SaveAuxState(..)
+                | Effect::RefreshAssets(_)
+                | Effect::CheckHealth(_)
+                | Effect::ServeInventories(_)
+        );
+        let after = if has_own_delay { 0 } else { self.random_delay() };
         match effect {
             Effect::OpenEpoch(plan) => self.schedule(who, after, Pending::Epoch(Box::new(plan), now)),
             Effect::Save(state) => {
