@@ -7,21 +7,21 @@
 pub(crate) mod authentication;
 pub(crate) mod expiry;
 pub(crate) mod forwarders;
-pub mod judge;
+pub(crate) mod judge;
 pub(crate) mod layout;
 pub(crate) mod permission_fix;
-pub mod rights;
+pub(crate) mod rights;
 pub(crate) mod test_alert;
-pub mod text;
-pub mod user_info;
-pub mod watchers;
+pub(crate) mod text;
+pub(crate) mod user_info;
+pub(crate) mod watchers;
 
 use serde::Serialize;
 
 /// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The check passed.
     Ok,
     /// A remark. Nothing has to be fixed.
@@ -36,7 +36,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// Returns the outcome as printed in reports.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
             Self::Note => "note",
@@ -47,7 +47,7 @@ impl Outcome {
     }
 
     /// Whether the outcome needs no action from the user.
-    pub fn is_well(self) -> bool {
+    pub(crate) fn is_well(self) -> bool {
         matches!(self, Self::Ok | Self::Note)
     }
 }
@@ -55,7 +55,7 @@ impl Outcome {
 /// The operation that a permission allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Operation {
+pub(crate) enum Operation {
     /// To publish, or to send a request.
     Publish,
     /// To subscribe, including to the replies to a request.
@@ -64,7 +64,7 @@ pub enum Operation {
 
 impl Operation {
     /// Returns the operation's key in a server's `permissions` block.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Publish => "publish",
             Self::Subscribe => "subscribe",
@@ -75,7 +75,7 @@ impl Operation {
 /// Which of a watcher's NATS connections is meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Connection {
+pub(crate) enum Connection {
     /// The connection that polls the servers.
     Watching,
     /// A separate connection for publishing alerts.
@@ -94,73 +94,73 @@ impl Connection {
 
 /// A missing permission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Grant {
+pub(crate) struct Grant {
     /// The connection whose user needs the permission.
-    pub connection: Connection,
+    pub(crate) connection: Connection,
     /// The operation.
-    pub operation: Operation,
+    pub(crate) operation: Operation,
     /// The subject, as written in a server configuration.
-    pub subject: String,
+    pub(crate) subject: String,
 }
 
 /// The result for one thing that was checked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Item {
+pub(crate) struct Item {
     /// The topic: `connection`, `account`, `right`, `versions`, `group`, `clocks`, `watchers`, `alerts`,
     /// `forward`, `stream`, `state`, `layout`, `test`. Text shows `right` as `permission`.
-    pub topic: &'static str,
+    pub(crate) topic: &'static str,
     /// Whether the check passed, and if not, how serious the problem is.
-    pub outcome: Outcome,
+    pub(crate) outcome: Outcome,
     /// A human-readable sentence that is safe to print.
-    pub text: String,
+    pub(crate) text: String,
     /// The permission that would fix the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub add: Option<Grant>,
+    pub(crate) add: Option<Grant>,
     /// Advice on what to do next.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub next: Option<String>,
+    pub(crate) next: Option<String>,
 }
 
 impl Item {
     /// Creates a report item without advice or a missing permission.
-    pub fn new(topic: &'static str, outcome: Outcome, text: impl Into<String>) -> Self {
+    pub(crate) fn new(topic: &'static str, outcome: Outcome, text: impl Into<String>) -> Self {
         Self { topic, outcome, text: text.into(), add: None, next: None }
     }
 
     /// Whether this item reports a missing permission on `connection`.
-    pub fn is_about(&self, connection: Connection) -> bool {
+    pub(crate) fn is_about(&self, connection: Connection) -> bool {
         self.add.as_ref().is_some_and(|grant| grant.connection == connection)
     }
 
     /// Adds what to do next.
     #[must_use]
-    pub fn next(self, next: impl Into<String>) -> Self {
+    pub(crate) fn next(self, next: impl Into<String>) -> Self {
         Self { next: Some(next.into()), ..self }
     }
 
     /// Adds the missing permission.
     #[must_use]
-    pub fn granting(self, grant: Grant) -> Self {
+    pub(crate) fn granting(self, grant: Grant) -> Self {
         Self { add: Some(grant), ..self }
     }
 }
 
 /// All results. Serialized as JSON, it is the output of `doctor --format json`.
 #[derive(Clone, Debug, Serialize)]
-pub struct DoctorReport {
+pub(crate) struct DoctorReport {
     /// The format version of this JSON document.
-    pub v: u32,
+    pub(crate) v: u32,
     /// The exit code: 0 if nothing has to be done, otherwise 1.
-    pub code: u8,
+    pub(crate) code: u8,
     /// A human-readable one-line summary.
-    pub summary: String,
+    pub(crate) summary: String,
     /// The results, in the order of the checks.
-    pub items: Vec<Item>,
+    pub(crate) items: Vec<Item>,
 }
 
 impl DoctorReport {
     /// Creates the report from these items.
-    pub fn new(items: Vec<Item>) -> Self {
+    pub(crate) fn new(items: Vec<Item>) -> Self {
         let all_ok = items.iter().all(|item| item.outcome.is_well());
         Self { v: 1, code: u8::from(!all_ok), summary: summary(&items), items }
     }

@@ -48,9 +48,9 @@
 //! restored ([`SavedForward`]).
 
 mod accepted;
-pub mod alertmanager;
+pub(crate) mod alertmanager;
 mod alerts;
-pub mod answer;
+pub(crate) mod answer;
 mod audience;
 mod blind;
 mod chat;
@@ -72,7 +72,7 @@ mod silence;
 mod silence_cause;
 mod systems;
 pub(crate) mod template;
-pub mod webhook;
+pub(crate) mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -92,7 +92,7 @@ use notification::{Annotations, Notification};
 pub(crate) use receiver::ReceiverAudience;
 use receiver::{Receiver, ReceiverBacklog};
 use resolutions::DeferredResolution;
-pub use saved::SavedForward;
+pub(crate) use saved::SavedForward;
 pub(crate) use silence_cause::ConnectionStatus;
 use systems::evidence::AlertSubject;
 use systems::{SystemState, Systems};
@@ -105,7 +105,7 @@ const RETRIGGER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The kind of a receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReceiverKind {
+pub(crate) enum ReceiverKind {
     /// The v2 API of an Alertmanager, which gets the states of alerts.
     Alertmanager,
     /// Any HTTP server that accepts JSON, which gets events.
@@ -114,24 +114,24 @@ pub enum ReceiverKind {
 
 /// Settings that control which alerts are forwarded, and when they expire.
 #[derive(Clone, Debug)]
-pub struct ForwardRules {
+pub(crate) struct ForwardRules {
     /// Whether to forward only firing alerts and their resolutions, omitting suspected alerts
     /// (`--only-firing`).
-    pub only_firing: bool,
+    pub(crate) only_firing: bool,
     /// How long alerts stay open after the heartbeats of their system have stopped (`--keep`).
-    pub keep: Duration,
+    pub(crate) keep: Duration,
 }
 
 /// An HTTP POST request to send to a receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Post {
+pub(crate) struct Post {
     /// The index of the receiver.
-    pub receiver: usize,
+    pub(crate) receiver: usize,
     /// The `Idempotency-Key`: the event's ID, which is the same for every retry. `None` for Alertmanager,
     /// where duplicates are harmless.
-    pub key: Option<String>,
+    pub(crate) key: Option<String>,
     /// The body as JSON.
-    pub body: Arc<str>,
+    pub(crate) body: Arc<str>,
 }
 
 /// The current state of an alert, as it is posted to Alertmanager.
@@ -184,10 +184,10 @@ impl OpenIncident {
 
 /// The forwarder's state machine, which tracks the open alerts and each receiver's backlog.
 #[derive(Clone, Debug)]
-pub struct Forward {
+pub(crate) struct Forward {
     /// Whether the subscription to heartbeats was denied. While this is set, missing heartbeats are not
     /// reported. Any heartbeat clears it.
-    pub deaf: bool,
+    pub(crate) deaf: bool,
     rules: ForwardRules,
     started: Stamp,
     incidents: Incidents,
@@ -217,7 +217,7 @@ pub struct Forward {
 
 impl Forward {
     /// Creates a forwarder. Each receiver is given as its kind and its name for log lines.
-    pub fn new(receivers: Vec<(ReceiverKind, String)>, rules: ForwardRules, now: Stamp) -> Self {
+    pub(crate) fn new(receivers: Vec<(ReceiverKind, String)>, rules: ForwardRules, now: Stamp) -> Self {
         Self {
             deaf: false,
             rules,
@@ -302,12 +302,12 @@ impl Forward {
     }
 
     /// Queues a test alert for all receivers.
-    pub fn test(&mut self, now: Stamp) -> Vec<Line> {
+    pub(crate) fn test(&mut self, now: Stamp) -> Vec<Line> {
         self.defer_resolution(Notification::of_test(now), None, now)
     }
 
     /// Handles a received heartbeat.
-    pub fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
+    pub(crate) fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
         self.deaf = false;
         let saved = |it: &Self| {
             (it.incidents.expected(), it.systems.get(&heartbeat.system).map(SystemState::had_meta_group))
@@ -409,12 +409,12 @@ impl Forward {
     }
 
     /// Returns a counter that increases whenever the state file needs to be written again.
-    pub fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> u64 {
         self.revision
     }
 
     /// Returns the time at which the next timer expires or the next post is due.
-    pub fn next_wake(&self, now: Stamp) -> Option<Stamp> {
+    pub(crate) fn next_wake(&self, now: Stamp) -> Option<Stamp> {
         let resends = self.systems.iter().filter_map(|(_, system)| self.resend_at(system, now));
         let quiet = self.quiet_at().into_iter().chain(resends);
         let kept = self
@@ -436,7 +436,7 @@ impl Forward {
     }
 
     /// Whether all notifications that are due have been delivered.
-    pub fn is_idle(&self, now: Stamp) -> bool {
+    pub(crate) fn is_idle(&self, now: Stamp) -> bool {
         self.receivers.iter().all(|receiver| {
             !receiver.in_flight
                 && match &receiver.backlog {
@@ -449,7 +449,7 @@ impl Forward {
     }
 
     /// Returns the number of events that are queued for webhooks.
-    pub fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.receivers.iter().filter_map(|receiver| receiver.backlog.queue()).map(|queue| queue.len()).sum()
     }
 

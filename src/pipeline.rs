@@ -192,24 +192,24 @@ impl Pipeline {
     /// Sets the configured name of the monitored system, which takes precedence over any ID that other
     /// watchers use.
     #[must_use]
-    pub fn of_system(self, name: SystemId) -> Self {
+    pub(crate) fn of_system(self, name: SystemId) -> Self {
         Self { system: KnownSystem::given(name), ..self }
     }
 
     /// Returns the ID of the system, once it is known.
-    pub fn system(&self) -> Option<&str> {
+    pub(crate) fn system(&self) -> Option<&str> {
         self.system.id()
     }
 
     /// Returns another watcher's system ID if it conflicts with the ID that this watcher was configured with.
     /// Each conflicting ID is returned only once.
-    pub fn take_other_system(&mut self) -> Option<SystemId> {
+    pub(crate) fn take_other_system(&mut self) -> Option<SystemId> {
         self.system.take_other()
     }
 
     /// Sets whether this watcher is the active one. If it is not, it still tracks the servers, but its alerts
     /// stay as they are in the replicated state of the active watcher.
-    pub fn set_active(&mut self, active: bool) {
+    pub(crate) fn set_active(&mut self, active: bool) {
         if active && self.standby {
             // Reset the backoff of health requests, because the previous active watcher may know of a write
             // error that occurred after our last health request.
@@ -220,7 +220,7 @@ impl Pipeline {
     }
 
     /// Returns the current alerts and the undelivered events, for the state file and the other watchers.
-    pub fn replicated_state<'a>(
+    pub(crate) fn replicated_state<'a>(
         &self,
         waiting: impl DoubleEndedIterator<Item = &'a Outgoing>,
     ) -> ReplicatedState {
@@ -237,12 +237,12 @@ impl Pipeline {
     }
 
     /// Returns the tracked server history, to send to the other watchers.
-    pub fn saved_history(&self, now: Stamp) -> SavedHistory {
+    pub(crate) fn saved_history(&self, now: Stamp) -> SavedHistory {
         self.history.save(now)
     }
 
     /// Restores the server history that another watcher saved.
-    pub fn inherit(&mut self, history: SavedHistory, at: HistoryTimes) {
+    pub(crate) fn inherit(&mut self, history: SavedHistory, at: HistoryTimes) {
         self.history.restore(history, at);
     }
 
@@ -256,7 +256,7 @@ impl Pipeline {
 
     /// Replaces the alerts with those from a state file or from the active watcher. Returns the undelivered
     /// events, and how many entries were rejected as invalid.
-    pub fn adopt(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
+    pub(crate) fn adopt(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
         self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
         let invalid = self.learn_system(&state, true, now);
         self.restore_losses(&state.alerts, now);
@@ -297,7 +297,7 @@ impl Pipeline {
     /// Two kinds of events are left out, because subscribers already know of them: an event whose number this
     /// watcher has already used in the same incident, and an event of an incident that continues as part of
     /// another one.
-    pub fn merge(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
+    pub(crate) fn merge(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
         state.alerts.append(&mut self.unknown_alerts);
         self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
         let is_unnamed = self.system.id().is_none();
@@ -323,7 +323,7 @@ impl Pipeline {
     }
 
     /// Returns how many entries of saved and replicated states were rejected as invalid.
-    pub fn rejected_entries(&self) -> u64 {
+    pub(crate) fn rejected_entries(&self) -> u64 {
         self.rejected_entries
     }
 
@@ -361,12 +361,12 @@ impl Pipeline {
 
     /// Whether the last `HEALTHZ` or `RAFTZ` responses contained evidence that may change the next poll's
     /// findings.
-    pub fn has_learned(&self) -> bool {
+    pub(crate) fn has_learned(&self) -> bool {
         self.learned
     }
 
     /// Returns the current alerts.
-    pub fn alert_table(&self) -> &AlertTable {
+    pub(crate) fn alert_table(&self) -> &AlertTable {
         &self.alert_table
     }
 
@@ -380,7 +380,7 @@ impl Pipeline {
     }
 
     /// Returns the settings of this pipeline.
-    pub fn settings(&self) -> &Settings {
+    pub(crate) fn settings(&self) -> &Settings {
         &self.settings
     }
 
@@ -523,7 +523,7 @@ impl Pipeline {
 
     /// Returns the `HEALTHZ` and `RAFTZ` requests that may explain the open alerts; `None` if there are none.
     /// Each request is sent once, and requests over the limit are returned after the next step.
-    pub fn follow_ups(&mut self, step: &Step) -> Option<FollowUp> {
+    pub(crate) fn follow_ups(&mut self, step: &Step) -> Option<FollowUp> {
         if self.standby {
             return None;
         }
@@ -604,7 +604,7 @@ impl Pipeline {
 
     /// Handles the replies to follow-up `HEALTHZ` and `RAFTZ` requests, and returns the resulting events.
     /// `step` is the latest step, which may be newer than the one that triggered the requests.
-    pub fn answer(
+    pub(crate) fn answer(
         &mut self,
         follow_up: &FollowUp,
         replies: &Replies,
@@ -645,17 +645,17 @@ impl Pipeline {
 #[derive(Clone, Debug)]
 pub struct Step {
     /// The state of all servers and meta groups, merged from the poll's replies.
-    pub view: ClusterView,
+    pub(crate) view: ClusterView,
     /// The findings of the checks.
-    pub findings: Vec<Finding>,
+    pub(crate) findings: Vec<Finding>,
     /// The checks that were evaluated.
-    pub checks: Vec<&'static Check>,
+    pub(crate) checks: Vec<&'static Check>,
     /// The events to publish.
     pub events: Vec<Outgoing>,
     /// The heartbeat of this epoch.
     pub heartbeat: Heartbeat,
     /// When the next epoch should open, counted from the opening of this one.
-    pub next_in: Duration,
+    pub(crate) next_in: Duration,
     /// The impact on streams and consumers.
     pub(crate) assets: AssetReports,
     /// For CLI commands: the causes and advice that were adopted from a running watcher.
@@ -703,17 +703,17 @@ impl Step {
 
 /// Follow-up `HEALTHZ` and `RAFTZ` requests to send to the servers after the alerts are published.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FollowUp {
+pub(crate) struct FollowUp {
     /// The alerts that the requests are about, and when each of them began.
-    pub about: Vec<(Identity, Stamp)>,
+    pub(crate) about: Vec<(Identity, Stamp)>,
     /// The meta groups whose `RAFTZ` replies are also used for group-wide facts, such as whether the peers
     /// still see their leader.
-    pub groups: BTreeSet<Name>,
+    pub(crate) groups: BTreeSet<Name>,
     /// The requests to send.
-    pub questions: BTreeSet<Question>,
+    pub(crate) questions: BTreeSet<Question>,
     /// How many servers responded in the last epoch, and so how many replies to expect to a broadcast
     /// request.
-    pub answering: usize,
+    pub(crate) answering: usize,
 }
 
 /// Looks up the name, domain and group size for an alert in the view.

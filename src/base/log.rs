@@ -2,7 +2,7 @@
 
 /// The severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
+pub(crate) enum Level {
     /// Details for debugging.
     Debug,
     /// Normal operation.
@@ -15,13 +15,13 @@ pub enum Level {
 
 /// A log line for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Line {
+pub(crate) struct Line {
     /// The severity.
-    pub level: Level,
+    pub(crate) level: Level,
     /// The message.
-    pub text: String,
+    pub(crate) text: String,
     /// What the operator should do; empty if no action is needed.
-    pub hint: String,
+    pub(crate) hint: String,
 }
 
 impl Line {
@@ -30,28 +30,28 @@ impl Line {
     }
 
     /// Creates a debug line.
-    pub fn debug(text: impl Into<String>) -> Self {
+    pub(crate) fn debug(text: impl Into<String>) -> Self {
         Self::new(Level::Debug, text)
     }
 
     /// Creates an info line.
-    pub fn info(text: impl Into<String>) -> Self {
+    pub(crate) fn info(text: impl Into<String>) -> Self {
         Self::new(Level::Info, text)
     }
 
     /// Creates a warning line.
-    pub fn warn(text: impl Into<String>) -> Self {
+    pub(crate) fn warn(text: impl Into<String>) -> Self {
         Self::new(Level::Warn, text)
     }
 
     /// Creates an error line.
-    pub fn error(text: impl Into<String>) -> Self {
+    pub(crate) fn error(text: impl Into<String>) -> Self {
         Self::new(Level::Error, text)
     }
 
     /// Adds a hint that says what the operator should do.
     #[must_use]
-    pub fn hint(self, hint: impl Into<String>) -> Self {
+    pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: hint.into(), ..self }
     }
 }

@@ -4,11 +4,11 @@ pub(crate) mod code;
 pub(crate) mod duration;
 pub(crate) mod extended;
 pub(crate) mod log;
-pub mod name;
-pub mod rare;
+pub(crate) mod name;
+pub(crate) mod rare;
 pub(crate) mod rejection;
-pub mod rules;
-pub mod stamp;
+pub(crate) mod rules;
+pub(crate) mod stamp;
 mod unknown;
 
 pub(crate) use unknown::if_known;

@@ -17,10 +17,10 @@ use shared_str::SharedStr;
 pub(crate) use short::{ShortNames, elided, first_label};
 
 /// The longest name that is kept in full, in bytes. nats-server allows longer ones, but nobody reads them.
-pub const NAME_BYTES_MAX: usize = 128;
+pub(crate) const NAME_BYTES_MAX: usize = 128;
 
 /// The longest peer ID that is kept, in bytes. A valid one has eight.
-pub const PEER_ID_BYTES_MAX: usize = 16;
+pub(crate) const PEER_ID_BYTES_MAX: usize = 16;
 
 /// The ID of a peer in a Raft group: eight characters, computed from the server name.
 ///
@@ -30,7 +30,7 @@ pub const PEER_ID_BYTES_MAX: usize = 16;
 ///
 /// Source: nats-server 2.9 to 2.15, `server/events.go` and `server/raft.go` (`getHash`, `idLen`).
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct PeerId([u8; PEER_ID_BYTES_MAX]);
+pub(crate) struct PeerId([u8; PEER_ID_BYTES_MAX]);
 
 impl PeerId {
     /// The ID that an empty server name hashes to. Servers send it to mean "no leader".
@@ -39,7 +39,7 @@ impl PeerId {
     const VALID_BYTES: usize = 8;
 
     /// Returns the ID that a server with this name has in every Raft group.
-    pub fn of_server(name: &str) -> Self {
+    pub(crate) fn of_server(name: &str) -> Self {
         let mut id = [0; PEER_ID_BYTES_MAX];
         let hash = Sha256::digest(name.as_bytes());
         for (place, letter) in id.iter_mut().take(Self::VALID_BYTES).zip(base62(&hash)) {
@@ -52,7 +52,7 @@ impl PeerId {
     /// NUL.
     ///
     /// The hash of the empty name gives `None` too: servers up to 2.14 send it if they know no leader.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut id = [0; PEER_ID_BYTES_MAX];
         id.get_mut(..text.len())?.copy_from_slice(text.as_bytes());
         let id = Self(id);
@@ -61,7 +61,7 @@ impl PeerId {
 
     /// Whether a server can have this ID. Servers compute IDs of eight ASCII letters and digits from their
     /// names.
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let (id, rest) = self.0.split_at(Self::VALID_BYTES);
         // Combine the per-byte tests with `&` instead of `&&`. IDs are random, so a branch per letter would
         // often be mispredicted.
@@ -70,7 +70,7 @@ impl PeerId {
 
     /// Returns the ID as it was sent, including unprintable characters. Use this for machine-readable output
     /// and hashes, and `Display` for human-readable output.
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         // The bytes were copied from a `str`, so they are valid UTF-8.
         std::str::from_utf8(self.as_bytes()).unwrap_or_default()
     }
@@ -135,12 +135,12 @@ impl<'de> Deserialize<'de> for PeerId {
 /// different. Cloning allocates nothing: names of usual length are stored in the value itself, longer ones
 /// are shared.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Name(SharedStr);
+pub(crate) struct Name(SharedStr);
 
 impl Name {
     /// Creates a name, truncating `text` if it is longer than [`NAME_BYTES_MAX`].
     #[inline]
-    pub fn new(text: &str) -> Self {
+    pub(crate) fn new(text: &str) -> Self {
         if text.len() <= NAME_BYTES_MAX { Self(SharedStr::new(text)) } else { Self::truncated(text) }
     }
 
@@ -153,7 +153,7 @@ impl Name {
     }
 
     /// Returns the stored name without escaping it. Use [`printable`] to display it.
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         self.0.as_str()
     }
 
@@ -169,7 +169,7 @@ impl Name {
     }
 
     /// Whether the name is empty.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.as_bytes().is_empty()
     }
 }
@@ -208,7 +208,7 @@ impl From<&str> for Name {
 
 /// Makes `text` safe for a terminal or a header. Characters that could move the cursor, change colours,
 /// reorder the text or end the line are replaced by their codes.
-pub fn printable(text: &str) -> Cow<'_, str> {
+pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     if !text.chars().any(is_hidden) {
         return Cow::Borrowed(text);
     }
@@ -241,7 +241,7 @@ pub(crate) fn parser_error(error: impl fmt::Display) -> String {
 }
 
 /// Joins names for a sentence. The first four are listed: `s1, s2, s3, s4 and 3 more`.
-pub fn join_some(names: impl IntoIterator<Item = String>) -> String {
+pub(crate) fn join_some(names: impl IntoIterator<Item = String>) -> String {
     let mut names = names.into_iter();
     let listed: Vec<String> = names.by_ref().take(NAMES_LISTED_MAX).collect();
     let more = names.count();
@@ -250,7 +250,7 @@ pub fn join_some(names: impl IntoIterator<Item = String>) -> String {
 }
 
 /// Formats a number with thousands separators: `10,001`.
-pub fn thousands(number: u64) -> String {
+pub(crate) fn thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);
     for (place, digit) in digits.char_indices() {
@@ -263,7 +263,7 @@ pub fn thousands(number: u64) -> String {
 }
 
 /// Formats a byte count in decimal units: `1.5 GB`.
-pub fn bytes(amount: u64) -> String {
+pub(crate) fn bytes(amount: u64) -> String {
     let units = ["kB", "MB", "GB", "TB", "PB", "EB"];
     let mut scaled = amount as f64;
     let mut unit = "bytes";
@@ -280,7 +280,7 @@ pub fn bytes(amount: u64) -> String {
 
 /// Returns the beginning of `text`, at most `limit` bytes long, with `…` at the end if something was left
 /// out.
-pub fn shortened(text: &str, limit: usize) -> String {
+pub(crate) fn shortened(text: &str, limit: usize) -> String {
     if text.len() <= limit {
         return text.to_owned();
     }
@@ -290,14 +290,14 @@ pub fn shortened(text: &str, limit: usize) -> String {
 }
 
 /// Whether `text` is a valid subject to publish to: it has no empty tokens, wildcards or whitespace.
-pub fn is_subject(text: &str) -> bool {
+pub(crate) fn is_subject(text: &str) -> bool {
     let is_odd = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '*' | '>');
     text.split('.').all(|token| !token.is_empty() && !token.contains(is_odd))
 }
 
 /// Escapes `text` as one subject token by percent-encoding `.`, `*`, `>`, `%`, whitespace and unprintable
 /// characters. The result is never empty.
-pub fn subject_token(text: &str) -> String {
+pub(crate) fn subject_token(text: &str) -> String {
     if text.is_empty() {
         return "_".to_owned();
     }

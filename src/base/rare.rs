@@ -5,18 +5,18 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 
 /// A type whose default value exists once for the whole program.
-pub trait StaticDefault: Default + PartialEq + 'static {
+pub(crate) trait StaticDefault: Default + PartialEq + 'static {
     /// Returns the default value.
     fn static_default() -> &'static Self;
 }
 
 /// A value that is nearly always the default, and is allocated only once it is modified.
 #[derive(Clone, Default)]
-pub struct Rare<T>(Option<Box<T>>);
+pub(crate) struct Rare<T>(Option<Box<T>>);
 
 impl<T: StaticDefault> Rare<T> {
     /// Whether it is the default value.
-    pub fn is_default(&self) -> bool {
+    pub(crate) fn is_default(&self) -> bool {
         self.0.as_deref().is_none_or(|value| value == T::static_default())
     }
 
@@ -28,7 +28,7 @@ impl<T: StaticDefault> Rare<T> {
     }
 
     /// Takes the value out and leaves the default one.
-    pub fn take(&mut self) -> T {
+    pub(crate) fn take(&mut self) -> T {
         self.0.take().map(|value| *value).unwrap_or_default()
     }
 }

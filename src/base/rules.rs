@@ -114,31 +114,31 @@ impl Default for Rules {
 pub(crate) const GAP_INTERVALS: u32 = 3;
 /// A peer's silence counts as evidence once this much time has passed since the first missed epoch. This is
 /// longer than the 1.0 to 1.6 s without replies after a lost gateway or a lost route that recovers by itself.
-pub const SILENCE_MIN: Duration = Duration::from_secs(2);
+pub(crate) const SILENCE_MIN: Duration = Duration::from_secs(2);
 /// How long the routes to a silent peer must be missing to confirm its outage. Routes are first requested in
 /// the epoch after the first missed one, so this time has usually passed once the silence counts as evidence.
-pub const DISCONNECTED_MIN: Duration = Duration::from_millis(900);
+pub(crate) const DISCONNECTED_MIN: Duration = Duration::from_millis(900);
 /// A lost route gets this long to recover by itself (measured: 1.0 to 1.6 s). The limit is a little less than
 /// [`SILENCE_MIN`], because polls do not start exactly on time.
-pub const RECONNECT_MAX: Duration = Duration::from_millis(1_950);
+pub(crate) const RECONNECT_MAX: Duration = Duration::from_millis(1_950);
 /// A peer's silence counts as evidence once it has missed this many consecutive epochs.
-pub const SILENT_EPOCHS_MIN: u32 = 2;
+pub(crate) const SILENT_EPOCHS_MIN: u32 = 2;
 /// A symptom that may be transient counts as evidence once it has appeared in this many consecutive polls.
-pub const STANDING_EPOCHS_MIN: u32 = 2;
+pub(crate) const STANDING_EPOCHS_MIN: u32 = 2;
 /// The interval between a Raft leader's heartbeats (nats-server `server/raft.go`, `hbIntervalDefault`).
-pub const LEADER_HEARTBEAT: Duration = Duration::from_secs(1);
+pub(crate) const LEADER_HEARTBEAT: Duration = Duration::from_secs(1);
 /// A peer counts as active if its leader has heard from it within this time. Raft heartbeats are sent every
 /// second.
-pub const HEARD_LATELY: Duration = Duration::from_secs(2);
+pub(crate) const HEARD_LATELY: Duration = Duration::from_secs(2);
 /// How long a new leader needs to hear from every live peer (measured: one heartbeat, 1 s). After this time,
 /// having had no contact with the leader counts as evidence against a silent peer.
-pub const LED_MIN: Duration = Duration::from_secs(2);
+pub(crate) const LED_MIN: Duration = Duration::from_secs(2);
 /// If the followers of a leader have received nothing from it for this long, the leader has stopped sending
 /// heartbeats. They normally arrive every second (measured on 2.10.25 and 2.15.1: at most 1.0 s apart in a
 /// healthy group).
-pub const STANDSTILL_MIN: Duration = Duration::from_secs(3);
+pub(crate) const STANDSTILL_MIN: Duration = Duration::from_secs(3);
 /// How long a server's "storage is full" report stays valid if its JetStream keeps running.
-pub const STORAGE_SAID_MAX: Duration = Duration::from_secs(10);
+pub(crate) const STORAGE_SAID_MAX: Duration = Duration::from_secs(10);
 /// For this long after its start, a server may be catching up with its streams.
 pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(120);
 /// How long catch-up traffic can delay a running server's replies to both metawatch and the leader (measured:
@@ -166,60 +166,60 @@ pub(crate) const HEALTH_REQUEST_INTERVAL: Duration = Duration::from_secs(4);
 pub(crate) const HEALTH_REQUEST_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// A meta group that has had no leader for this long counts as leaderless, because an election would have
 /// finished by then (measured: elections take 3.5 to 7.5 s).
-pub const LEADERLESS_MIN: Duration = Duration::from_secs(10);
+pub(crate) const LEADERLESS_MIN: Duration = Duration::from_secs(10);
 /// How long a leader may be in contact with fewer peers than the quorum before that is a fault. After its
 /// election, it hears from every live peer within one heartbeat, 1 s.
-pub const SHORT_MIN: Duration = Duration::from_secs(2);
+pub(crate) const SHORT_MIN: Duration = Duration::from_secs(2);
 /// How long a server that responds and follows the leader may be missing from the leader's peer list before
 /// that counts as evidence of a fault.
-pub const UNLISTED_MIN: Duration = Duration::from_secs(10);
+pub(crate) const UNLISTED_MIN: Duration = Duration::from_secs(10);
 /// How long peers may report different leaders before that is a fault. A brief disagreement is normal during
 /// an election, or after a frozen leader resumes.
-pub const DISAGREEMENT_MIN: Duration = Duration::from_secs(15);
+pub(crate) const DISAGREEMENT_MIN: Duration = Duration::from_secs(15);
 /// If the `offline` flag appears within this time after the peer's last response, the stop was announced.
 /// Without an announcement the flag takes 140 s or more, and 120 s before 2.10.21 (nats-server
 /// `server/events.go`: over 150 s since the last `STATSZ`, which comes every 10 s, before 2.10.21 every 30 s;
 /// checked every 90 s).
-pub const ANNOUNCED_FLAG_MAX: Duration = Duration::from_secs(120);
+pub(crate) const ANNOUNCED_FLAG_MAX: Duration = Duration::from_secs(120);
 /// When a server stops, servers with the same name in other domains may be flagged as offline for this long,
 /// although they run. nats-server matches the announcement by name alone (`server/events.go`,
 /// `remoteServerShutdown`). The next heartbeat corrects the flag: after 10 s, before 2.10.21 after 30 s.
-pub const NAMESAKE_FLAG_MAX: Duration = Duration::from_secs(35);
+pub(crate) const NAMESAKE_FLAG_MAX: Duration = Duration::from_secs(35);
 /// Peers that go silent within this time of each other count as having failed together. That suggests a
 /// network partition, because servers rarely crash at the same time.
-pub const TOGETHER_MAX: Duration = Duration::from_secs(5);
+pub(crate) const TOGETHER_MAX: Duration = Duration::from_secs(5);
 /// How long peers are allowed to disagree on the size of their group, because a membership change takes time
 /// to reach them all.
-pub const SIZES_DIFFER_MIN: Duration = Duration::from_secs(2);
+pub(crate) const SIZES_DIFFER_MIN: Duration = Duration::from_secs(2);
 /// How long the silence of a whole meta group is tolerated while other servers respond. This is longer than a
 /// gateway or a leaf connection takes to reconnect (measured: 1.3 to 1.6 s for a gateway).
-pub const UNHEARD_MIN: Duration = Duration::from_secs(10);
+pub(crate) const UNHEARD_MIN: Duration = Duration::from_secs(10);
 /// An alert expires when no epoch has included its peer or group for this long, while other servers
 /// responded.
-pub const UNSHOWN_MAX: Duration = Duration::from_secs(600);
+pub(crate) const UNSHOWN_MAX: Duration = Duration::from_secs(600);
 /// How long an alert about a one-time event stays open: a restart, a peer removal or a slow meta snapshot. It
 /// resolves sooner if the change is undone.
-pub const CHANGE_SHOWN: Duration = Duration::from_secs(600);
+pub(crate) const CHANGE_SHOWN: Duration = Duration::from_secs(600);
 /// A leader change counts towards META_003 only once it is this old, because a stop announcement that
 /// explains it may arrive later.
-pub const LEADER_CHANGE_SETTLES: Duration = Duration::from_secs(3);
+pub(crate) const LEADER_CHANGE_SETTLES: Duration = Duration::from_secs(3);
 /// A threshold alert resolves only when the value falls below this percentage of its limit, to avoid
 /// flapping.
-pub const RELEASE_PERCENT: u64 = 90;
+pub(crate) const RELEASE_PERCENT: u64 = 90;
 /// SERVER_017 ignores a server that stores more than this percentage of its reserved storage. Such a server
 /// has streams that reserve nothing, so the ratio is meaningless.
-pub const STORAGE_SHARE_MAX: u64 = 200;
+pub(crate) const STORAGE_SHARE_MAX: u64 = 200;
 /// A reported storage usage is ignored as corrupt if it exceeds both the server's limit and this many bytes
 /// (a petabyte). Exceeding the limit alone is plausible, because a restart with a full disk can lower the
 /// limit to almost nothing.
-pub const STORAGE_BELIEVED_MAX: u64 = 1_000_000_000_000_000;
+pub(crate) const STORAGE_BELIEVED_MAX: u64 = 1_000_000_000_000_000;
 /// How long a server's storage usage must be observed before its growth rate is reported.
-pub const GROWTH_MIN: Duration = Duration::from_secs(60);
+pub(crate) const GROWTH_MIN: Duration = Duration::from_secs(60);
 /// The longest window over which the storage growth rate is measured.
-pub const GROWTH_MAX: Duration = Duration::from_secs(600);
+pub(crate) const GROWTH_MAX: Duration = Duration::from_secs(600);
 /// How long a leader that reports no peer list still counts as the leader, provided that a quorum of known
 /// peers follows it. The list can be late, because a leader lists only the servers that it has heard of since
 /// its start (measured on 2.14.6 under a load of 60 processes on two cores: up to 21 s).
-pub const WITHOUT_LIST_LEADS_MAX: Duration = Duration::from_secs(60);
+pub(crate) const WITHOUT_LIST_LEADS_MAX: Duration = Duration::from_secs(60);
 /// A leader may have no peer list for this long after its election (measured: 1.0 s, once, on 2.14.6).
-pub const CLAIM_SETTLES_MAX: Duration = Duration::from_secs(3);
+pub(crate) const CLAIM_SETTLES_MAX: Duration = Duration::from_secs(3);

@@ -32,7 +32,7 @@ impl Stamp {
     }
 
     /// Whether this is `moment` or later, on the steady clock.
-    pub fn has_reached(self, moment: Self) -> bool {
+    pub(crate) fn has_reached(self, moment: Self) -> bool {
         self.steady_ns >= moment.steady_ns
     }
 
@@ -49,7 +49,7 @@ impl Stamp {
     }
 
     /// Returns the steady clock in nanoseconds since its zero.
-    pub fn steady_ns(self) -> i64 {
+    pub(crate) fn steady_ns(self) -> i64 {
         self.steady_ns
     }
 
@@ -57,7 +57,7 @@ impl Stamp {
     /// `reference`.
     ///
     /// This is how recorded times (from a recording or an event) enter the core.
-    pub fn at_wall(wall_ns: i64, reference: Self) -> Self {
+    pub(crate) fn at_wall(wall_ns: i64, reference: Self) -> Self {
         let distance = wall_ns.saturating_sub(reference.wall_ns);
         Self { steady_ns: reference.steady_ns.saturating_add(distance), wall_ns }
     }
@@ -78,7 +78,7 @@ impl Serialize for Stamp {
 }
 
 /// Parses an RFC 3339 time to nanoseconds since 1970; `None` if it is invalid.
-pub fn parse_wall_ns(text: &str) -> Option<i64> {
+pub(crate) fn parse_wall_ns(text: &str) -> Option<i64> {
     let (text, ahead_ns) = split_offset(text).unwrap_or((text, 0));
     let moment = humantime::parse_rfc3339_weak(text).ok()?;
     let since_1970 = moment.duration_since(UNIX_EPOCH).ok()?;

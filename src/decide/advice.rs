@@ -17,18 +17,17 @@ mod store;
 mod supercluster;
 mod unsafe_version;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
 use crate::base::name::printable;
 use crate::message::Advice;
 
 pub(crate) use caution::Caution;
-pub use group::{GroupCase, for_disagreement, for_group};
+pub(crate) use group::{GroupCase, for_disagreement, for_group};
 #[cfg(test)]
 pub(crate) use meta_log::restart_warning;
 pub(crate) use meta_log::{may_all_be_disabled, note_without_a_group};
-pub use peer::{PeerCase, for_peer};
+pub(crate) use peer::PeerCase;
+#[cfg(test)]
+pub(crate) use peer::for_peer;
 pub(crate) use probable_cause::{AdviceContext, for_finding};
 pub(crate) use removal::{keep_away, note_on_unlisted_minority, note_without_a_leader};
 pub(crate) use responders::Responders;
@@ -36,7 +35,7 @@ pub(crate) use responders::Responders;
 impl Advice {
     /// Adds connection and credential flags to the command, if it is a `nats` CLI command.
     #[must_use]
-    pub fn with_login(mut self, flags: &str) -> Self {
+    pub(crate) fn with_login(mut self, flags: &str) -> Self {
         if let Some(rest) = self.command.as_deref().and_then(|command| command.strip_prefix("nats ")) {
             // If the command already has its own `--server`, drop that flag from the connection flags.
             let flags = match flags.split_once("--server ").filter(|_| rest.starts_with("--server ")) {

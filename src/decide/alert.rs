@@ -24,9 +24,6 @@ mod saved;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::decide::check::{self, Finding, Impact, Verdict};
@@ -36,27 +33,27 @@ use crate::observe::view::GroupView;
 pub(crate) use caught_up::ReplicaProgress;
 use limits::{FINDING_TRANSITIONS_MAX, GroupShares};
 use quorum::QuorumRelation;
-pub use saved::{InvalidAlert, SavedAlert};
+pub(crate) use saved::SavedAlert;
 
 /// At most this many alerts are tracked at once. [`AlertTable::overflow`] counts the excess.
-pub const ALERTS_MAX: usize = 10_000;
+pub(crate) const ALERTS_MAX: usize = 10_000;
 /// After this many published causes, further changes of an alert's cause produce no `updated` event.
 const UPDATES_MAX: usize = 16;
 
 /// Identifies an alert by its check, group and peer. It never changes, even across incidents.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// The code of the check.
-    pub check: &'static str,
+    pub(crate) check: &'static str,
     /// The name that identifies the meta group, usually its JetStream domain or `default`.
-    pub group: Name,
+    pub(crate) group: Name,
     /// The peer; `None` for an alert about the whole group.
-    pub peer: Option<PeerId>,
+    pub(crate) peer: Option<PeerId>,
 }
 
 impl Identity {
     /// Returns the identity of the alert about a finding.
-    pub fn of(finding: &Finding) -> Self {
+    pub(crate) fn of(finding: &Finding) -> Self {
         Self { check: finding.check, group: finding.group.clone(), peer: finding.peer }
     }
 }
@@ -80,39 +77,39 @@ impl Default for AlertRules {
 
 /// One alert in its current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Alert {
+pub(crate) struct Alert {
     /// The check, group and peer that the alert is about.
-    pub identity: Identity,
+    pub(crate) identity: Identity,
     /// The ID of the incident, which lasts from the first suspicion to the resolution. An alert that returns
     /// soon after that reopens it.
-    pub incident: String,
+    pub(crate) incident: String,
     /// How many events the incident has had.
-    pub sequence: u64,
+    pub(crate) sequence: u64,
     /// The current state.
-    pub state: State,
+    pub(crate) state: State,
     /// When the first evidence appeared, by the watcher's clock.
-    pub since: Stamp,
+    pub(crate) since: Stamp,
     /// Whether the alert has fired since it was opened or reopened.
-    pub fired: bool,
+    pub(crate) fired: bool,
     /// The basis on which the alert fired: reported by the servers, or observed by metawatch.
-    pub grounds: Option<Grounds>,
+    pub(crate) grounds: Option<Grounds>,
     /// The worst severity since the alert fired.
     worst: Severity,
     /// How often the alert has reopened shortly after a resolution.
-    pub flaps: u32,
+    pub(crate) flaps: u32,
     /// The verdict of this alert's check in the last poll.
-    pub verdict: Verdict,
+    pub(crate) verdict: Verdict,
     /// The peer's name at the incident's first event, used in NATS subjects; `_` for an alert about a group.
-    pub subject_name: Name,
+    pub(crate) subject_name: Name,
     /// The domain of the group.
-    pub domain: Name,
+    pub(crate) domain: Name,
     /// The last size that the group's peers agreed on, and its quorum.
-    pub size: Option<(u64, u64)>,
+    pub(crate) size: Option<(u64, u64)>,
     /// The IDs of duplicate incidents that another watcher opened for this alert while the two were
     /// partitioned.
-    pub merged: Vec<String>,
+    pub(crate) merged: Vec<String>,
     /// What the servers reported when they were sent `HEALTHZ` or `RAFTZ` requests about this alert.
-    pub diagnosis: Vec<Diagnosis>,
+    pub(crate) diagnosis: Vec<Diagnosis>,
     /// The causes for which follow-up `HEALTHZ` or `RAFTZ` requests have already been sent.
     followed_up: BTreeSet<CauseKind>,
     clear_epochs: u32,
@@ -144,7 +141,7 @@ pub struct Alert {
 
 impl Alert {
     /// Whether the alert is suspected or firing.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.state != State::Resolved
     }
 
@@ -157,7 +154,7 @@ impl Alert {
 
     /// Whether the alert is only suspected, or is firing although the last poll didn't confirm the fault.
     /// Faster polling may then confirm or resolve it sooner.
-    pub fn is_unsettled(&self) -> bool {
+    pub(crate) fn is_unsettled(&self) -> bool {
         match self.state {
             State::Suspected => true,
             State::Firing => self.verdict != Verdict::Fault,
@@ -167,46 +164,46 @@ impl Alert {
 
     /// Returns the worst severity since the first suspicion. It never decreases before the resolution, so a
     /// subscriber that receives only critical events also receives the resolution.
-    pub fn severity(&self) -> Severity {
+    pub(crate) fn severity(&self) -> Severity {
         if self.fired { self.worst } else { Severity::Warning }
     }
 }
 
 /// A change of an alert that is to be published.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transition {
+pub(crate) struct Transition {
     /// The alert after the change.
-    pub alert: Alert,
+    pub(crate) alert: Alert,
     /// The reason for the change.
-    pub reason: Reason,
+    pub(crate) reason: Reason,
     /// The index of the finding that caused the change among the findings of the epoch; `None` if there is no
     /// longer a finding.
-    pub finding: Option<usize>,
+    pub(crate) finding: Option<usize>,
 }
 
 /// Describes how complete an epoch was, which decides whether alerts without a finding may expire.
 #[derive(Clone, Copy, Debug)]
-pub struct EpochCoverage<'a> {
+pub(crate) struct EpochCoverage<'a> {
     /// Whether the epoch was complete: it had usable replies and did not end early.
-    pub whole: bool,
+    pub(crate) whole: bool,
     /// The keys of meta groups that were retired, replaced or renamed. Their alerts expire at once.
-    pub superseded: &'a BTreeSet<Name>,
+    pub(crate) superseded: &'a BTreeSet<Name>,
 }
 
 /// Details about the peer or group of an alert, as of the latest poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SubjectInfo {
+pub(crate) struct SubjectInfo {
     /// The peer's name for NATS subjects; `_` for a group.
-    pub name: Name,
+    pub(crate) name: Name,
     /// The domain of the group.
-    pub domain: Name,
+    pub(crate) domain: Name,
     /// The last size that the group's peers agreed on, and its quorum.
-    pub size: Option<(u64, u64)>,
+    pub(crate) size: Option<(u64, u64)>,
 }
 
 /// All open alerts, and the recently resolved ones.
 #[derive(Clone, Debug, Default)]
-pub struct AlertTable {
+pub(crate) struct AlertTable {
     alerts: BTreeMap<Identity, Alert>,
     groups: GroupShares,
     overflow: u64,
@@ -216,21 +213,12 @@ pub struct AlertTable {
 
 impl AlertTable {
     /// Returns the alerts that are suspected or firing.
-    pub fn active(&self) -> impl Iterator<Item = &Alert> {
+    pub(crate) fn active(&self) -> impl Iterator<Item = &Alert> {
         self.alerts.values().filter(|alert| alert.is_open())
     }
 
-    /// Returns a copy with only the alerts of the `wanted` groups. Use it for display, and don't apply epochs
-    /// to it.
-    #[must_use]
-    pub fn of_groups(&self, wanted: impl Fn(&str) -> bool) -> Self {
-        let wanted = self.alerts.iter().filter(|(identity, _)| wanted(identity.group.as_str()));
-        let alerts = wanted.map(|(identity, alert)| (identity.clone(), alert.clone())).collect();
-        Self { alerts, ..Self::default() }
-    }
-
     /// Returns the alert with this identity, open or resolved.
-    pub fn get(&self, identity: &Identity) -> Option<&Alert> {
+    pub(crate) fn get(&self, identity: &Identity) -> Option<&Alert> {
         self.alerts.get(identity)
     }
 
@@ -249,17 +237,17 @@ impl AlertTable {
     }
 
     /// Returns how many events each incident has had, by incident ID.
-    pub fn sequences(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn sequences(&self) -> BTreeMap<String, u64> {
         self.alerts.values().map(|alert| (alert.incident.clone(), alert.sequence)).collect()
     }
 
     /// Returns the IDs of the incidents that were merged into another incident.
-    pub fn merged_incidents(&self) -> BTreeSet<String> {
+    pub(crate) fn merged_incidents(&self) -> BTreeSet<String> {
         self.alerts.values().flat_map(|alert| alert.merged.iter().cloned()).collect()
     }
 
     /// Returns how many alerts were dropped because the table was full.
-    pub fn overflow(&self) -> u64 {
+    pub(crate) fn overflow(&self) -> u64 {
         self.overflow
     }
 
@@ -317,7 +305,7 @@ impl AlertTable {
 
     /// Returns the last published cause of a firing alert; `None` if the cause was unknown, or if the peer
     /// has been running again since.
-    pub fn announced_cause(&self, identity: &Identity) -> Option<CauseKind> {
+    pub(crate) fn announced_cause(&self, identity: &Identity) -> Option<CauseKind> {
         let alert =
             self.alerts.get(identity).filter(|alert| alert.state == State::Firing && !alert.runs_again())?;
         alert
@@ -327,16 +315,9 @@ impl AlertTable {
             .filter(|cause| *cause != CauseKind::Unknown)
     }
 
-    /// Returns the servers' `HEALTHZ` and `RAFTZ` diagnoses for this finding's alert; empty unless the alert
-    /// is open.
-    pub fn diagnosis_of(&self, finding: &Finding) -> &[Diagnosis] {
-        let alert = self.alerts.get(&Identity::of(finding)).filter(|alert| alert.is_open());
-        alert.map_or(&[], |alert| &alert.diagnosis)
-    }
-
     /// Returns the open alert of a finding, if no follow-up `HEALTHZ` or `RAFTZ` request has been sent for
     /// the finding's cause yet.
-    pub fn open_question(&self, finding: &Finding) -> Option<&Alert> {
+    pub(crate) fn open_question(&self, finding: &Finding) -> Option<&Alert> {
         let cause = finding.cause()?;
         let alert = self.alerts.get(&Identity::of(finding))?;
         (alert.is_open() && !alert.followed_up.contains(&cause)).then_some(alert)
@@ -344,7 +325,7 @@ impl AlertTable {
 
     /// Records that a follow-up `HEALTHZ` or `RAFTZ` request was sent for this finding's cause. The request
     /// is not repeated until the alert resolves or the response becomes outdated.
-    pub fn followed_up(&mut self, finding: &Finding) {
+    pub(crate) fn followed_up(&mut self, finding: &Finding) {
         if let (Some(alert), Some(cause)) = (self.alerts.get_mut(&Identity::of(finding)), finding.cause()) {
             alert.followed_up.insert(cause);
         }
@@ -359,7 +340,7 @@ impl AlertTable {
     /// Stores the responses to a `HEALTHZ` or `RAFTZ` request on their alert. `since` is the alert's start
     /// time when the request was sent, and `finding` is the index of its finding in the last epoch. Returns
     /// `None` if the alert has resolved or reopened in the meantime, or if the responses contain nothing new.
-    pub fn diagnose(
+    pub(crate) fn diagnose(
         &mut self,
         identity: &Identity,
         since: Stamp,

@@ -19,7 +19,7 @@ const FAST_MIN: Duration = Duration::from_millis(250);
 /// The polling schedule. It remembers when a check's verdict last changed, to limit how long fast polling
 /// lasts.
 #[derive(Clone, Debug, Default)]
-pub struct Cadence {
+pub(crate) struct Cadence {
     verdicts: Vec<Verdict>,
     changed: Option<Stamp>,
 }
@@ -28,7 +28,7 @@ impl Cadence {
     /// Returns the time from the opening of this epoch, which ended at `now`, to the opening of the next one.
     /// This is `interval`, or a quarter of it (at least 250 ms) while a fault is unconfirmed or recovering,
     /// and a verdict has changed within the last 30 s.
-    pub fn next_in(
+    pub(crate) fn next_in(
         &mut self,
         view: &ClusterView,
         findings: &[Finding],

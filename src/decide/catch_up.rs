@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
 use super::asset_text::{counted, some_names};
 use crate::base::name::printable;
 use crate::base::stamp::{between, human_duration, millis};

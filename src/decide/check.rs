@@ -45,21 +45,20 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
-use crate::message::{Cause, CauseKind, Grounds, Measure, Severity, Unit};
+use crate::message::Severity;
 use crate::observe::gate_reports::LastGateReports;
 use crate::observe::inventory::{Inventories, TaskHealth};
 use crate::observe::view::{Answer, ClusterView, GroupView, History, PeerView};
 
-pub use announced::Announced;
+pub(crate) use announced::Announced;
 use announced::keep_announced;
 pub(crate) use finding::PlannedStop;
-pub use finding::{Finding, Problem};
+pub(crate) use finding::{Finding, Problem};
 pub(crate) use headline::offline;
 pub(crate) use meta_006::{conclude_early, is_quorum_still_lost};
 pub(crate) use meta_107::broken_assets;
@@ -69,33 +68,33 @@ pub(crate) use site::Site;
 
 /// A check, as a row of the table [`CHECKS`].
 #[derive(Debug)]
-pub struct Check {
+pub(crate) struct Check {
     /// The check's code, such as `META_001`.
-    pub code: &'static str,
+    pub(crate) code: &'static str,
     /// The human-readable title.
-    pub title: &'static str,
+    pub(crate) title: &'static str,
     /// The kind of problem that the check looks for.
-    pub category: &'static str,
+    pub(crate) category: &'static str,
     /// How severe a fault is.
-    pub severity: Severity,
+    pub(crate) severity: Severity,
     /// The last token of the `type` field in this check's events, such as `offline_replica`.
-    pub event: &'static str,
+    pub(crate) event: &'static str,
     /// Whether the check is enabled by default. The default checks cover whether the group can work, and
     /// conditions that can become critical. During a normal rolling restart or upgrade, only META_001 reports
     /// anything.
-    pub usual: bool,
+    pub(crate) usual: bool,
     /// Whether the check is about membership (online peers and quorum) or another condition, such as storage
     /// use.
-    pub about: Subject,
+    pub(crate) about: Subject,
     /// The text to show for a healthy result; `{}` stands for the peer or the group.
-    pub well: &'static str,
+    pub(crate) well: &'static str,
     /// Evaluates one group, and appends to the findings of the checks that ran before.
-    pub run: fn(&Self, &GroupView, &Context<'_>, &mut Vec<Finding>),
+    pub(crate) run: fn(&Self, &GroupView, &Context<'_>, &mut Vec<Finding>),
 }
 
 /// What the findings of a check are about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Subject {
+pub(crate) enum Subject {
     /// Which peers are online, and whether the group can work. These findings are shown with the group's peer
     /// counts.
     Membership,
@@ -104,7 +103,7 @@ pub enum Subject {
 }
 
 /// All checks, in the order in which they run: those of [`Subject::Membership`] come first.
-pub const CHECKS: &[Check] = &[
+pub(crate) const CHECKS: &[Check] = &[
     meta_001::CHECK,
     meta_002::CHECK,
     meta_006::CHECK,
@@ -131,18 +130,18 @@ pub const CHECKS: &[Check] = &[
 ];
 
 /// Returns the checks that run under these rules.
-pub fn chosen(rules: &Rules) -> Vec<&'static Check> {
+pub(crate) fn chosen(rules: &Rules) -> Vec<&'static Check> {
     CHECKS.iter().filter(|check| check.is_chosen(rules)).collect()
 }
 
 /// Returns the check with this code.
-pub fn by_code(code: &str) -> Option<&'static Check> {
+pub(crate) fn by_code(code: &str) -> Option<&'static Check> {
     CHECKS.iter().find(|check| check.code == code)
 }
 
 impl Check {
     /// Whether the check is enabled under these rules. META_001 always is.
-    pub fn is_chosen(&self, rules: &Rules) -> bool {
+    pub(crate) fn is_chosen(&self, rules: &Rules) -> bool {
         let chosen = rules.checks.as_ref().map_or(self.usual, |checks| checks.contains(self.code));
         chosen || is_about_peers_online(self)
     }
@@ -151,7 +150,7 @@ impl Check {
 /// The result of a check, from one epoch and what is remembered of earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// There is positive evidence that the peer or group is healthy.
     Clear,
     /// The peer has been removed, as the leader's complete peer list has shown in two polls.
@@ -166,12 +165,12 @@ pub enum Verdict {
 
 impl Verdict {
     /// Whether the verdict is healthy: `Clear` or `Gone`.
-    pub fn is_well(self) -> bool {
+    pub(crate) fn is_well(self) -> bool {
         matches!(self, Self::Clear | Self::Gone)
     }
 
     /// Whether there is evidence of a problem.
-    pub fn is_bad(self) -> bool {
+    pub(crate) fn is_bad(self) -> bool {
         matches!(self, Self::Suspect | Self::Fault)
     }
 }
@@ -186,7 +185,7 @@ impl fmt::Display for Verdict {
 /// A kind of evidence against a peer or a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Witness {
+pub(crate) enum Witness {
     /// The leader's peer list flags the peer as offline.
     Flag,
     /// The leader lost contact with the peer. Less time is enough if the peer is also silent or has JetStream
@@ -227,13 +226,13 @@ impl fmt::Display for Witness {
 }
 
 /// Everything that a check can read besides the meta group that it evaluates.
-pub struct Context<'a> {
+pub(crate) struct Context<'a> {
     /// The thresholds.
-    pub rules: &'a Rules,
+    pub(crate) rules: &'a Rules,
     /// When the epoch opened.
-    pub opened: Stamp,
+    pub(crate) opened: Stamp,
     /// When the epoch ended. Checks use this as the current time.
-    pub now: Stamp,
+    pub(crate) now: Stamp,
     known: KnownAlerts<'a>,
     /// What earlier polls showed about the servers, such as their restarts and routes.
     history: &'a History,
@@ -308,15 +307,15 @@ impl<'a> Context<'a> {
 
 /// Lets checks look up the alerts that earlier polls opened.
 #[derive(Clone, Copy)]
-pub struct KnownAlerts<'a> {
+pub(crate) struct KnownAlerts<'a> {
     /// Looks up the published cause of a finding's alert; `None` if there is none.
-    pub announced: Announced<'a>,
+    pub(crate) announced: Announced<'a>,
     /// Returns whether a finding has an open alert.
-    pub open: &'a dyn Fn(&Finding) -> bool,
+    pub(crate) open: &'a dyn Fn(&Finding) -> bool,
 }
 
 /// Returns the findings about one group. `findings` must be ordered by group key.
-pub fn of_group<'a>(findings: &'a [Finding], group: &Name) -> &'a [Finding] {
+pub(crate) fn of_group<'a>(findings: &'a [Finding], group: &Name) -> &'a [Finding] {
     let start = findings.partition_point(|finding| finding.group < *group);
     let count = findings[start..].partition_point(|finding| finding.group == *group);
     &findings[start..start + count]
@@ -330,12 +329,12 @@ pub(crate) const ASSETS_BROKEN: &Check = &meta_107::CHECK;
 pub(crate) const MESSAGES_LOST: &Check = &meta_109::CHECK;
 
 /// Whether this is the check that shows which peers are offline.
-pub fn is_about_peers_online(check: &Check) -> bool {
+pub(crate) fn is_about_peers_online(check: &Check) -> bool {
     check.code == meta_001::CHECK.code
 }
 
 /// Returns the position in `findings` of the first finding about this group that matches the predicate `is`.
-pub fn position(findings: &[Finding], group: &Name, is: impl Fn(&Finding) -> bool) -> Option<usize> {
+pub(crate) fn position(findings: &[Finding], group: &Name, is: impl Fn(&Finding) -> bool) -> Option<usize> {
     let start = findings.partition_point(|finding| finding.group < *group);
     let within = of_group(findings, group).iter().position(is)?;
     Some(start + within)
@@ -350,7 +349,7 @@ pub(crate) fn find<'a>(found: &'a [Finding], check: &str, peer: Option<PeerId>) 
 }
 
 /// Returns the findings that show whether a peer is offline, one per peer.
-pub fn peers_of(findings: &[Finding]) -> impl Iterator<Item = &Finding> {
+pub(crate) fn peers_of(findings: &[Finding]) -> impl Iterator<Item = &Finding> {
     findings.iter().filter(|finding| finding.check == meta_001::CHECK.code && finding.peer.is_some())
 }
 
@@ -360,7 +359,7 @@ pub(crate) fn groups_with_local_impact(findings: &[Finding]) -> BTreeSet<Name> {
 }
 
 /// Returns each group with its findings. Both are in the same order, so one pass is enough.
-pub fn by_group<'a, 'f>(
+pub(crate) fn by_group<'a, 'f>(
     view: &'a ClusterView,
     findings: &'f [Finding],
 ) -> impl Iterator<Item = (&'a GroupView, &'f [Finding])> {
@@ -374,21 +373,10 @@ pub fn by_group<'a, 'f>(
     })
 }
 
-/// Returns the [`Impact`] of the findings on each of these groups. Duplicate groups are ignored.
-pub fn impacts<'a>(
-    view: &ClusterView,
-    findings: &[Finding],
-    groups: impl Iterator<Item = &'a Name>,
-) -> BTreeMap<Name, Impact> {
-    let groups: BTreeSet<&Name> = groups.collect();
-    let known = groups.into_iter().filter_map(|key| view.group(key));
-    known.map(|group| (group.key.clone(), impact(group, findings))).collect()
-}
-
 /// Returns the groups with a problem or an unknown state, the worst first. A fault comes before a suspicion.
 /// Among equals, a problem of the whole group (such as a lost quorum) comes before one of a peer, and then
 /// the group that can tolerate the fewest further failures.
-pub fn unhealthy_groups<'a>(view: &'a ClusterView, findings: &[Finding]) -> Vec<&'a GroupView> {
+pub(crate) fn unhealthy_groups<'a>(view: &'a ClusterView, findings: &[Finding]) -> Vec<&'a GroupView> {
     let badness = |finding: &Finding| match finding.verdict {
         Verdict::Fault if finding.severity == Severity::Critical => 4,
         Verdict::Fault => 3,
@@ -412,21 +400,21 @@ pub fn unhealthy_groups<'a>(view: &'a ClusterView, findings: &[Finding]) -> Vec<
 
 /// How many peers of a group are online, and how many more may fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Impact {
+pub(crate) struct Impact {
     /// How many peers are online; `None` if there is no complete peer list to count them from.
-    pub online: Option<u64>,
+    pub(crate) online: Option<u64>,
     /// How many more peers may fail before the quorum is lost: 0 means none, negative that it is lost or
     /// depends on stuck peers.
-    pub failures_left: Option<i64>,
+    pub(crate) failures_left: Option<i64>,
     /// The last known number of online peers, if this epoch doesn't show the current number.
-    pub last_online: Option<u64>,
+    pub(crate) last_online: Option<u64>,
     /// How many of the peers that are not counted as online are only suspected to be gone.
-    pub suspected: u64,
+    pub(crate) suspected: u64,
 }
 
 impl Impact {
     /// Returns how many more peers may fail if this many are online.
-    pub fn failures_left(group: &GroupView, online: Option<u64>) -> Option<i64> {
+    pub(crate) fn failures_left(group: &GroupView, online: Option<u64>) -> Option<i64> {
         let signed = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
         online.zip(group.quorum).map(|(online, quorum)| signed(online) - signed(quorum))
     }
@@ -434,7 +422,7 @@ impl Impact {
 
 /// Counts the online peers of a group. It starts from the leader's peer list, and subtracts the peers that
 /// the findings already consider lost. This keeps the counts consistent with the findings.
-pub fn impact(group: &GroupView, findings: &[Finding]) -> Impact {
+pub(crate) fn impact(group: &GroupView, findings: &[Finding]) -> Impact {
     impact_of(group, of_group(findings, &group.key).iter())
 }
 

@@ -9,9 +9,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
 use crate::base::code;
 use crate::base::name::{Name, PeerId, join_some};
 use crate::base::rules::LEADERLESS_MIN;
@@ -24,9 +21,9 @@ use crate::observe::wire::{Server, version};
 
 /// At most this many follow-up `HEALTHZ` and `RAFTZ` requests are sent at once. The others are sent after the
 /// next epoch.
-pub const QUESTIONS_MAX: usize = 4;
+pub(crate) const QUESTIONS_MAX: usize = 4;
 /// At most this many diagnoses (one-sentence server responses) are kept for one incident.
-pub const DIAGNOSES_MAX: usize = 4;
+pub(crate) const DIAGNOSES_MAX: usize = 4;
 /// The text of a diagnosis is truncated to this many characters.
 const SENTENCE_CHARS_MAX: usize = 200;
 /// A diagnosis names at most this many peers that a server expects but that don't respond.
@@ -45,7 +42,7 @@ pub(crate) const HEALTH_ENABLED: &str = r#"{"js-enabled-only":true}"#;
 
 impl Diagnosis {
     /// Returns the response as a sentence, such as `s3 says: JetStream not enabled`.
-    pub fn in_words(&self) -> String {
+    pub(crate) fn in_words(&self) -> String {
         let say = if self.server.contains(", ") { "each say" } else { "says" };
         format!("{} {say}: {}", self.server, self.says)
     }
@@ -84,7 +81,7 @@ impl DiagnosisKind {
 
 /// A follow-up request to the servers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Question {
+pub(crate) enum Question {
     /// Requests `HEALTHZ` from the server with this ID (`N…`).
     Health(Name),
     /// Requests the meta group's `RAFTZ` from every server.
@@ -93,7 +90,7 @@ pub enum Question {
 
 impl Question {
     /// Returns the subject of the request.
-    pub fn subject(&self) -> String {
+    pub(crate) fn subject(&self) -> String {
         match self {
             Self::Health(server) => format!("$SYS.REQ.SERVER.{}.HEALTHZ", server.as_str()),
             Self::Raft => "$SYS.REQ.SERVER.PING.RAFTZ".to_owned(),
@@ -110,7 +107,7 @@ impl Question {
     }
 
     /// Returns the payload of the request.
-    pub fn payload(&self) -> &'static str {
+    pub(crate) fn payload(&self) -> &'static str {
         match self {
             Self::Health(_) => HEALTH_ENABLED,
             Self::Raft => r#"{"group":"_meta_"}"#,
@@ -136,7 +133,7 @@ impl Question {
 /// A peer that responds is queried at the first suspicion, because waiting adds nothing. For a silent peer,
 /// the other servers are queried only once the alert fires, because they have hardly noticed its absence
 /// before that.
-pub fn questions(finding: &Finding, group: &GroupView, firing: bool) -> Vec<Question> {
+pub(crate) fn questions(finding: &Finding, group: &GroupView, firing: bool) -> Vec<Question> {
     if !finding.verdict.is_bad() {
         return Vec::new();
     }
@@ -179,19 +176,19 @@ pub(super) fn health_of(peer: &PeerView) -> Option<Question> {
 
 /// The decoded replies to a set of follow-up `HEALTHZ` and `RAFTZ` requests.
 #[derive(Clone, Debug, Default)]
-pub struct Replies {
+pub(crate) struct Replies {
     health: Vec<Health>,
     /// `HEALTHZ` replies whose server ID differs from the requested one. They arrived over a direct
     /// connection to the server.
     direct: Vec<Health>,
     raft: Vec<Raft>,
     /// How many replies could not be read.
-    pub rejected: u64,
+    pub(crate) rejected: u64,
 }
 
 impl Replies {
     /// Decodes and records one reply.
-    pub fn receive(&mut self, question: &Question, payload: &[u8]) {
+    pub(crate) fn receive(&mut self, question: &Question, payload: &[u8]) {
         let heard = match question {
             Question::Health(asked) => decode_healthz(payload).map(|health| {
                 if health.server.id == *asked { self.health.push(health) } else { self.direct.push(health) }
@@ -238,7 +235,7 @@ impl Replies {
 /// Returns what the `HEALTHZ` and `RAFTZ` replies say about a peer or a whole group: the most important
 /// statements first, and no more than fit into an event. The result does not depend on the order of the
 /// replies.
-pub fn conclude(
+pub(crate) fn conclude(
     about: Option<PeerId>,
     cause: Option<CauseKind>,
     group: &GroupView,
@@ -375,7 +372,7 @@ fn sees_its_leader(raft: &Raft) -> bool {
 /// none of those responds, as after a rename.
 ///
 /// The flag is true if every server has lost contact with the leader that it reports.
-pub fn of_the_group(group: &GroupView, replies: &Replies) -> Option<(BTreeSet<PeerId>, bool)> {
+pub(crate) fn of_the_group(group: &GroupView, replies: &Replies) -> Option<(BTreeSet<PeerId>, bool)> {
     let raft: Vec<&Raft> = peer_reports(group, replies).collect();
     let first = raft.first()?;
     // A server lists only the other peers. If none of the responding servers appears in any list, they are

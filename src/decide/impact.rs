@@ -10,10 +10,8 @@ mod published;
 mod unresponsive;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::asset_text::{describe_asset_counts, describe_condition};
 use super::lost_data::{self, LostData};
@@ -23,7 +21,7 @@ pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use published::{PublishedImpacts, carries_impact};
 
 use crate::base::code;
-use crate::base::name::{Name, PeerId, printable, shortened};
+use crate::base::name::{Name, PeerId, shortened};
 use crate::base::stamp::{Stamp, between, millis};
 use crate::decide::alert::{Alert, AlertTable, Identity, ReplicaProgress};
 use crate::decide::check::{self, Finding, Site, Verdict};

@@ -4,13 +4,13 @@
 //! `check` produces findings, `alert` tracks the lifecycle of each alert, `advice` says what to do about it,
 //! and `cadence` schedules the next poll. `stop_gate` implements `ok-to-stop`.
 
-pub mod advice;
-pub mod alert;
+pub(crate) mod advice;
+pub(crate) mod alert;
 pub(crate) mod asset_text;
-pub mod cadence;
+pub(crate) mod cadence;
 pub(crate) mod catch_up;
-pub mod check;
-pub mod diagnosis;
+pub(crate) mod check;
+pub(crate) mod diagnosis;
 pub(crate) mod health_requests;
 pub(crate) mod impact;
 pub(crate) mod lost_data;

@@ -23,7 +23,13 @@ use crate::publish::event::{self, GROUPS_NAMED_MAX};
 const CLOCK_MAX: Duration = Duration::from_secs(1);
 
 /// Reports an established connection.
-pub fn connected(connection: Connection, server: &str, address: &str, version: &str, tls: bool) -> Item {
+pub(crate) fn connected(
+    connection: Connection,
+    server: &str,
+    address: &str,
+    version: &str,
+    tls: bool,
+) -> Item {
     let which = connection.label();
     let tls = if tls { "with TLS" } else { "no TLS" };
     let text = format!("{which}{} at {address}, version {}, {tls}", printable(server), printable(version));
@@ -32,16 +38,16 @@ pub fn connected(connection: Connection, server: &str, address: &str, version: &
 
 /// What is known about the account of the polling connection.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct AccountFacts<'a> {
+pub(crate) struct AccountFacts<'a> {
     /// The account name, if the server reported it.
-    pub name: Option<&'a str>,
+    pub(crate) name: Option<&'a str>,
     /// How many servers responded to `JSZ`.
-    pub heard: usize,
+    pub(crate) heard: usize,
     /// Whether the `JSZ` request got "no responders".
-    pub nobody_answers: bool,
+    pub(crate) nobody_answers: bool,
     /// Whether the account imports the `$SYS` requests from the system account. In that case, `PING` requests
     /// work but requests to a single server don't.
-    pub imported: bool,
+    pub(crate) imported: bool,
 }
 
 /// The hint for a user outside the system account. A new server has a system account, but no user in it.
@@ -61,7 +67,7 @@ pub(crate) const FIRST_SYSTEM_USER_HINT: &str = "connect as a user of the system
     edit can lock your clients out, or keep the server from starting";
 
 /// Reports whether the polling connection's user is in the system account.
-pub fn account(facts: &AccountFacts<'_>) -> Item {
+pub(crate) fn account(facts: &AccountFacts<'_>) -> Item {
     let named =
         |fallback: &str| facts.name.map_or_else(|| fallback.to_owned(), |name| printable(name).into_owned());
     match facts {
@@ -98,7 +104,7 @@ pub fn account(facts: &AccountFacts<'_>) -> Item {
 
 /// Returns a report item if we are connected to a leaf node. A standalone leaf node is recognizable because
 /// its cluster name equals its server name (measured, 2.10 to 2.15).
-pub fn leaf(server_id: &str, servers: &[ServerView]) -> Option<Item> {
+pub(crate) fn leaf(server_id: &str, servers: &[ServerView]) -> Option<Item> {
     let own = servers.iter().find(|server| server.id.as_str() == server_id)?;
     if own.cluster.is_empty() || own.cluster != own.name {
         return None;
@@ -119,7 +125,7 @@ pub fn leaf(server_id: &str, servers: &[ServerView]) -> Option<Item> {
 }
 
 /// Reports the versions of the servers that responded.
-pub fn versions(servers: &[ServerView]) -> Option<Item> {
+pub(crate) fn versions(servers: &[ServerView]) -> Option<Item> {
     let mut by_version: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for server in servers {
         by_version
@@ -211,7 +217,7 @@ fn server_count_text(count: usize) -> String {
 }
 
 /// Reports each meta group's leader and online peers, or only totals if there are many groups.
-pub fn groups(step: &Step) -> Vec<Item> {
+pub(crate) fn groups(step: &Step) -> Vec<Item> {
     let groups = &step.view.groups;
     if groups.is_empty() {
         let text = format!(
@@ -263,20 +269,20 @@ fn group(group: &GroupView, step: &Step) -> Item {
 
 /// A reading of a server's clock, with the times of the request and the response, in nanoseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClockReading {
+pub(crate) struct ClockReading {
     /// The name of the server.
-    pub server: String,
+    pub(crate) server: String,
     /// When the request was sent, by our clock.
-    pub asked_ns: i64,
+    pub(crate) asked_ns: i64,
     /// When the response arrived, by our clock.
-    pub heard_ns: i64,
+    pub(crate) heard_ns: i64,
     /// The time in the response, by the server's clock.
-    pub told_ns: i64,
+    pub(crate) told_ns: i64,
 }
 
 impl ClockReading {
     /// Reads the server's clock from its response to any system request.
-    pub fn of(payload: &[u8], asked_ns: i64, heard_ns: i64) -> Option<Self> {
+    pub(crate) fn of(payload: &[u8], asked_ns: i64, heard_ns: i64) -> Option<Self> {
         #[derive(Deserialize)]
         struct Reply {
             server: Server,
@@ -305,7 +311,7 @@ impl ClockReading {
 }
 
 /// Reports how the servers' clocks differ from ours.
-pub fn clocks(readings: &[ClockReading]) -> Option<Item> {
+pub(crate) fn clocks(readings: &[ClockReading]) -> Option<Item> {
     let off = |reading: &&ClockReading| Duration::from_nanos(reading.ahead_ns().unsigned_abs());
     let worst = readings.iter().max_by_key(off)?;
     let distance = off(&worst);
@@ -331,7 +337,7 @@ pub fn clocks(readings: &[ClockReading]) -> Option<Item> {
 
 /// Who is currently subscribed to alerts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub(crate) enum Reach {
     /// There are subscribers. The set has their names, if the servers reported them.
     Somebody(BTreeSet<String>),
     /// There are no subscribers.
@@ -343,7 +349,7 @@ pub enum Reach {
 }
 
 /// Returns who would have received a trace-only message, according to a server's trace event.
-pub fn reached(report: &[u8]) -> BTreeSet<String> {
+pub(crate) fn reached(report: &[u8]) -> BTreeSet<String> {
     #[derive(Deserialize)]
     struct Report {
         #[serde(default)]
@@ -381,7 +387,7 @@ pub fn reached(report: &[u8]) -> BTreeSet<String> {
 }
 
 /// Reports whether alerts reach anybody.
-pub fn arrival(reach: &Reach, prefix: &str, account: Option<&str>) -> Item {
+pub(crate) fn arrival(reach: &Reach, prefix: &str, account: Option<&str>) -> Item {
     let subject = format!("{prefix}.alert.>");
     match reach {
         Reach::Somebody(who) if who.is_empty() => {
@@ -416,7 +422,13 @@ pub fn arrival(reach: &Reach, prefix: &str, account: Option<&str>) -> Item {
 }
 
 /// Reports which stream stores alerts, based on the response to `$JS.API.STREAM.NAMES`.
-pub fn stream(response: Option<&[u8]>, denied: bool, reach: &Reach, grant: Grant, prefix: &str) -> Item {
+pub(crate) fn stream(
+    response: Option<&[u8]>,
+    denied: bool,
+    reach: &Reach,
+    grant: Grant,
+    prefix: &str,
+) -> Item {
     #[derive(Deserialize)]
     struct Names {
         #[serde(default)]

@@ -18,7 +18,7 @@ use crate::present::report::style::wrapped;
 
 /// Where the permissions of users are configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Users {
+pub(crate) enum Users {
     /// In the server configuration.
     Configured,
     /// In JWTs, managed with nsc.
@@ -27,11 +27,11 @@ pub enum Users {
 
 /// The identity of a JWT user, for `nsc` commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JwtUser {
+pub(crate) struct JwtUser {
     /// The name of the user.
-    pub name: String,
+    pub(crate) name: String,
     /// The public key of the user's account.
-    pub account: String,
+    pub(crate) account: String,
 }
 
 /// The permissions that a user needs, and what is known about its current permissions.

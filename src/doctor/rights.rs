@@ -21,7 +21,7 @@ enum Importance {
 
 /// How to test a permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trial {
+pub(crate) enum Trial {
     /// Subscribe to the subject.
     Subscribe,
     /// Send the same request as a watcher.
@@ -33,20 +33,20 @@ pub enum Trial {
 
 /// A NATS permission that a watcher uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Right {
+pub(crate) struct Right {
     /// The permission, and the connection that needs it.
-    pub grant: Grant,
+    pub(crate) grant: Grant,
     /// How to test the permission.
-    pub trial: Trial,
+    pub(crate) trial: Trial,
     /// The subject to test, which the permission covers.
-    pub tried: String,
+    pub(crate) tried: String,
     importance: Importance,
     without: &'static str,
 }
 
 /// The result of testing a permission.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Tried {
+pub(crate) enum Tried {
     /// The server did not deny the operation.
     Granted,
     /// The request got this many responses.
@@ -64,17 +64,17 @@ pub enum Tried {
 /// Returns the headers of a message that is never delivered. A server of 2.11 or later handles it like any
 /// other, including the permissions, and reports to `destination` where it would have gone. Source:
 /// nats-server 2.11 to 2.15, `server/msgtrace.go`.
-pub fn trace_only(destination: &str) -> [(&'static str, String); 2] {
+pub(crate) fn trace_only(destination: &str) -> [(&'static str, String); 2] {
     [("Nats-Trace-Dest", destination.to_owned()), ("Nats-Trace-Only", "true".to_owned())]
 }
 
 /// Whether a server of this version supports trace-only messages. Older servers would deliver them.
-pub fn knows_traces(version: &str) -> bool {
+pub(crate) fn knows_traces(version: &str) -> bool {
     crate::observe::wire::version::has_message_tracing(version)
 }
 
 /// Returns the permissions for the polling connection, in the order in which they are used.
-pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Right> {
+pub(crate) fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Right> {
     let request = |granted: &str, tried: String| (Trial::Request, granted.to_owned(), tried);
     let subscribe = |subject: String| (Trial::Subscribe, subject.clone(), subject);
     let own = |what: &str| format!("$SYS.REQ.SERVER.{server_id}.{what}");
@@ -143,7 +143,7 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
 
 /// Returns the permissions for publishing alerts on `connection`. Set `confirms_delivery` if the watcher
 /// confirms each delivery with a request, as it does in core mode on a separate connection.
-pub fn of_alerts(
+pub(crate) fn of_alerts(
     connection: Connection,
     inbox_prefix: &str,
     prefix: &str,
@@ -222,7 +222,7 @@ pub fn of_alerts(
 
 /// Returns a report item if this user isn't permitted to reply to requests. That permission can't be tested
 /// directly, so it is read from the user info.
-pub fn replies(info: &UserInfo) -> Option<Item> {
+pub(crate) fn replies(info: &UserInfo) -> Option<Item> {
     let text = "no permission to reply to requests, so the watchers' NATS service cannot respond";
     // Don't advise `allow_responses` for a user without an allow list. The server would create an empty list,
     // so the user could publish nothing but replies.
@@ -250,7 +250,7 @@ pub(crate) fn removal(connection: Connection, info: &UserInfo) -> Option<Item> {
 
 /// Returns a sample alert subject, for testing the publish permission and for finding out who subscribes to
 /// alerts.
-pub fn sample_alert(prefix: &str) -> String {
+pub(crate) fn sample_alert(prefix: &str) -> String {
     format!("{prefix}.alert.META_001.default.doctor.firing")
 }
 
@@ -294,7 +294,7 @@ impl Right {
     }
 
     /// Converts the result of testing this permission into a report item.
-    pub fn judge(&self, tried: &Tried) -> Item {
+    pub(crate) fn judge(&self, tried: &Tried) -> Item {
         let Grant { operation, subject, .. } = &self.grant;
         let what = format!("{} {}", operation.as_str(), printable(subject));
         match tried {

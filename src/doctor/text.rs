@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::permission_fix::PermissionFix;
-pub use super::permission_fix::{JwtUser, Users};
+pub(crate) use super::permission_fix::{JwtUser, Users};
 use super::rights::Right;
 use super::{Connection, DoctorReport, Grant, Item, Operation, Outcome};
 use crate::base::name::ShortNames;
@@ -15,7 +15,7 @@ const TOPIC_WIDTH: usize = 12;
 const TEXT_WIDTH: usize = 80 - OUTCOME_WIDTH - TOPIC_WIDTH;
 
 /// Formats one check result, followed by its missing permission and advice, if any.
-pub fn lines(item: &Item, style: Style) -> String {
+pub(crate) fn lines(item: &Item, style: Style) -> String {
     let outcome = style.paint(tone(item.outcome), item.outcome.as_str());
     let pad = " ".repeat(OUTCOME_WIDTH - item.outcome.as_str().len());
     // Display the topic `right` as `permission`. The JSON output keeps the old name for compatibility.
@@ -38,7 +38,7 @@ pub(crate) fn with_short_names(item: Item, names: &ShortNames) -> Item {
 }
 
 /// Returns the summary that is printed after the last item.
-pub fn end(report: &DoctorReport, style: Style) -> String {
+pub(crate) fn end(report: &DoctorReport, style: Style) -> String {
     let tone = if report.code == 0 { Tone::Good } else { Tone::Strong };
     let mut parts = report.summary.split("; ");
     let first = format!("\n{}\n", style.paint(tone, parts.next().unwrap_or_default()));
@@ -61,7 +61,8 @@ pub(crate) fn granted(report: &DoctorReport, style: Style) -> String {
 }
 
 /// Returns instructions for granting all of `rights` to a user whose current permissions are unknown.
-pub fn permissions(connection: Connection, rights: &[Right], users: &Users) -> String {
+#[cfg(test)]
+pub(crate) fn permissions(connection: Connection, rights: &[Right], users: &Users) -> String {
     let denied_operations = BTreeSet::from([Operation::Publish, Operation::Subscribe]);
     PermissionFix { connection, needed: rights, denied_operations, info: None }.text(users)
 }

@@ -6,17 +6,17 @@ use super::Operation;
 
 /// The subject of the user info request. It works in every account, for any user that may publish to it.
 /// Source: nats-server 2.10 to 2.15, `server/events.go` (`userInfoReq`).
-pub const USER_INFO: &str = "$SYS.REQ.USER.INFO";
+pub(crate) const USER_INFO: &str = "$SYS.REQ.USER.INFO";
 /// The maximum size of a response, in bytes.
 const BYTES_MAX: usize = 256 << 10;
 
 /// Our user and its permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UserInfo {
+pub(crate) struct UserInfo {
     /// The name of our user; for a JWT, its public key.
-    pub user: String,
+    pub(crate) user: String,
     /// The name of our account.
-    pub account: String,
+    pub(crate) account: String,
     permissions: Option<Permissions>,
 }
 
@@ -69,7 +69,7 @@ impl UserInfo {
     /// Decodes the user info, or returns `None` if it didn't come from the connected server, `server_id`. Up
     /// to 2.11.6, another server in the cluster may respond, and would report the unlimited permissions of
     /// its route instead of ours (measured, 2.10.25).
-    pub fn decode(payload: &[u8], server_id: &str) -> Option<Self> {
+    pub(crate) fn decode(payload: &[u8], server_id: &str) -> Option<Self> {
         let fits = payload.len() <= BYTES_MAX;
         let Reply { server, data } = fits.then(|| serde_json::from_slice::<Reply>(payload).ok()).flatten()?;
         let Data { user, account, account_name, permissions } = data;
@@ -78,7 +78,7 @@ impl UserInfo {
     }
 
     /// Whether the user may perform `operation` on `subject`, which must have no wildcards.
-    pub fn may(&self, operation: Operation, subject: &str) -> bool {
+    pub(crate) fn may(&self, operation: Operation, subject: &str) -> bool {
         let names = |list: &[String]| list.iter().any(|one| covers(one, subject));
         let allowed = self.allowed(operation);
         (allowed.is_empty() || names(allowed)) && !names(self.denied(operation))
@@ -107,7 +107,7 @@ impl UserInfo {
     }
 
     /// Whether the user may reply to requests, through `allow_responses` or by publishing to `_INBOX`.
-    pub fn may_respond(&self) -> bool {
+    pub(crate) fn may_respond(&self) -> bool {
         self.responses().is_some() || self.may(Operation::Publish, "_INBOX.doctor.1")
     }
 }

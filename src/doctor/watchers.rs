@@ -17,7 +17,7 @@ const BYTES_MAX: usize = 1 << 20;
 
 /// What `doctor` has learned from the watchers' messages and heartbeats.
 #[derive(Clone, Debug, Default)]
-pub struct Watchers {
+pub(crate) struct Watchers {
     /// Each watcher's name and role, by instance ID.
     roles: BTreeMap<String, (String, Role)>,
     /// The name and problem of each watcher that can't do its job, by instance ID.
@@ -38,7 +38,7 @@ enum WatcherProblem {
 
 impl Watchers {
     /// Records a watcher's name, role and problems from one of its election messages.
-    pub fn message(&mut self, payload: &[u8]) {
+    pub(crate) fn message(&mut self, payload: &[u8]) {
         #[derive(Deserialize)]
         struct MessageHeader {
             v: u32,
@@ -79,7 +79,7 @@ impl Watchers {
     }
 
     /// Handles a heartbeat.
-    pub fn heartbeat(&mut self, payload: &[u8]) {
+    pub(crate) fn heartbeat(&mut self, payload: &[u8]) {
         if payload.len() > BYTES_MAX || self.heartbeat_senders.len() >= WATCHERS_MAX {
             return;
         }
@@ -96,7 +96,7 @@ impl Watchers {
 
     /// Whether `doctor` can stop listening, because it has received both a heartbeat and an active watcher's
     /// election message.
-    pub fn tell_enough(&self) -> bool {
+    pub(crate) fn tell_enough(&self) -> bool {
         !self.heartbeat_senders.is_empty() && !self.active().is_empty()
     }
 
@@ -123,7 +123,7 @@ impl Watchers {
 
     /// Reports the state of the watchers. `can_subscribe` is whether this user may subscribe to their
     /// messages.
-    pub fn judge(&self, can_subscribe: bool, own_version: &str) -> Item {
+    pub(crate) fn judge(&self, can_subscribe: bool, own_version: &str) -> Item {
         if let Some(trouble) = self.trouble() {
             return trouble;
         }

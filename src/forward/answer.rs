@@ -15,7 +15,7 @@ const REJECTED_WARNING_RETRY: Duration = Duration::from_secs(300);
 
 /// A receiver's response to a post, or the reason why there was none.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub(crate) enum Answer {
     /// The receiver responded with an HTTP status.
     Status {
         /// The status code.
@@ -29,7 +29,7 @@ pub enum Answer {
 
 /// The classification of a response, which determines whether and when the post is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Meaning {
+pub(crate) enum Meaning {
     /// The post was accepted.
     Taken,
     /// The receiver is temporarily unavailable. Holds the retry delay that it requested, if any.
@@ -42,7 +42,7 @@ pub enum Meaning {
 
 impl Answer {
     /// Classifies the response. Redirects are not followed, because the user has not configured their target.
-    pub fn meaning(&self) -> Meaning {
+    pub(crate) fn meaning(&self) -> Meaning {
         match self {
             Self::None(_) => Meaning::Later(None),
             Self::Status { code: 200..=299, .. } => Meaning::Taken,
@@ -68,7 +68,7 @@ impl Answer {
     }
 
     /// Returns a description of the failure, and a hint on how to fix it.
-    pub fn in_words(&self) -> (String, &'static str) {
+    pub(crate) fn in_words(&self) -> (String, &'static str) {
         match self {
             Self::None(why) => (why.clone(), "retrying"),
             Self::Status { code: code @ 300..=399, .. } => (
@@ -92,7 +92,7 @@ impl Answer {
 
 /// Returns the exponential backoff after `failures` consecutive failures. `meaning` classifies the last of
 /// them.
-pub fn pause(failures: u32, meaning: Meaning) -> Duration {
+pub(crate) fn pause(failures: u32, meaning: Meaning) -> Duration {
     let grown = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1).min(10)));
     match meaning {
         Meaning::Taken | Meaning::Refused => Duration::ZERO,
@@ -103,6 +103,6 @@ pub fn pause(failures: u32, meaning: Meaning) -> Duration {
 }
 
 /// Returns the retry delay for a rejected warning.
-pub fn parked() -> Duration {
+pub(crate) fn parked() -> Duration {
     REJECTED_WARNING_RETRY
 }

@@ -23,7 +23,7 @@ use crate::watcher::daemon::Line;
 
 /// The saved state of a [`Forward`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct SavedForward {
+pub(crate) struct SavedForward {
     incidents: SavedIncidents,
     #[serde(rename = "standing")]
     alerts: Vec<SavedAlertmanagerAlert>,
@@ -107,7 +107,7 @@ impl Forward {
 
     /// Returns the content for the state file: the open alerts, the undelivered events and what each webhook
     /// has accepted.
-    pub fn save(&self) -> SavedForward {
+    pub(crate) fn save(&self) -> SavedForward {
         // The state file has no place for late notifications that are being held, so save them as queued.
         // They still won't page at once, because all restored pages are delayed after a restart.
         if let Some(until) = self.held_until() {
@@ -167,7 +167,7 @@ impl Forward {
     }
 
     /// Continues from a saved state. Call this before anything else.
-    pub fn restore(&mut self, saved: SavedForward, now: Stamp) -> Vec<Line> {
+    pub(crate) fn restore(&mut self, saved: SavedForward, now: Stamp) -> Vec<Line> {
         self.incidents = Incidents::restore(saved.incidents);
         for alert in saved.alerts.into_iter().take(ALERTS_MAX) {
             self.changes += 1;

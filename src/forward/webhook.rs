@@ -23,11 +23,11 @@ use super::systems::evidence::AlertSubject;
 use crate::base::stamp::Stamp;
 
 /// The maximum number of events in the queue ("lane") of one incident.
-pub const LANE_MAX: usize = 16;
+pub(crate) const LANE_MAX: usize = 16;
 /// The maximum number of incidents with queued events, per receiver.
-pub const LANES_MAX: usize = 1_000;
+pub(crate) const LANES_MAX: usize = 1_000;
 /// The maximum total size of the queued events per receiver, in bytes.
-pub const BYTES_MAX: usize = 16 << 20;
+pub(crate) const BYTES_MAX: usize = 16 << 20;
 /// The retry delay for a rejected event if a newer event is queued behind it.
 const SUPERSEDED_RETRY: Duration = Duration::from_secs(1);
 

@@ -1,3 +1,3 @@
 //! Reads recordings and saved reports, without doing any I/O.
 
-pub mod recording;
+pub(crate) mod recording;

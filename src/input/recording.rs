@@ -46,7 +46,7 @@ use crate::base::name::printable;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::observe::epoch::{Ended, Epoch, EpochData, EpochInput, Plan};
 pub use items::{BadLine, Item, Items, items};
-pub use player::{BadLines, Player, RecordedEpochs, SAMPLED_EPOCHS, interval, median_spacing};
+pub(crate) use player::{BadLines, Player, RecordedEpochs, SAMPLED_EPOCHS, interval};
 
 /// The version of the format.
 pub(crate) const VERSION: u32 = 1;
@@ -62,54 +62,54 @@ const EPOCH_MAX: u64 = 1 << 48;
 pub struct RecordedEpoch<'a> {
     /// The version of the format.
     #[serde(default)]
-    pub v: u32,
+    pub(crate) v: u32,
     /// The number of the epoch.
     #[serde(default)]
-    pub epoch: u64,
+    pub(crate) epoch: u64,
     /// When the epoch's requests were sent. RFC 3339.
     #[serde(default, borrow)]
-    pub opened: Cow<'a, str>,
+    pub(crate) opened: Cow<'a, str>,
     /// The duration of the epoch, in milliseconds.
     #[serde(default)]
-    pub elapsed_ms: u64,
+    pub(crate) elapsed_ms: u64,
     /// The configured time between two epochs, in milliseconds, if recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub interval_ms: Option<u64>,
+    pub(crate) interval_ms: Option<u64>,
     /// Why the epoch ended, if recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ended: Option<Ended>,
+    pub(crate) ended: Option<Ended>,
     /// The server that the recorder was connected to.
     #[serde(default, borrow, skip_serializing_if = "Option::is_none")]
-    pub connected_to: Option<Cow<'a, str>>,
+    pub(crate) connected_to: Option<Cow<'a, str>>,
     /// The replies to `JSZ`.
     #[serde(borrow, deserialize_with = "bounded")]
-    pub replies: Vec<&'a RawValue>,
+    pub(crate) replies: Vec<&'a RawValue>,
     /// The replies to `STATSZ`; absent if it was not requested.
     #[serde(default, borrow, skip_serializing_if = "Option::is_none", deserialize_with = "bounded_or_null")]
-    pub statsz: Option<Vec<&'a RawValue>>,
+    pub(crate) statsz: Option<Vec<&'a RawValue>>,
     /// The `STATSZ` replies from the connected server, if only that server was queried, as in the first
     /// epoch.
     #[serde(default, borrow, skip_serializing_if = "Vec::is_empty", deserialize_with = "bounded")]
-    pub own_statsz: Vec<&'a RawValue>,
+    pub(crate) own_statsz: Vec<&'a RawValue>,
     /// The server events that arrived before the epoch ended. [`items()`] also appends the line's `answers`
     /// field, which holds the replies to diagnostic requests such as `HEALTHZ`, each with the subject of its
     /// request.
     #[serde(default, borrow, skip_serializing_if = "Vec::is_empty", deserialize_with = "bounded")]
-    pub events: Vec<RecordedEvent<'a>>,
+    pub(crate) events: Vec<RecordedEvent<'a>>,
 }
 
 /// A recorded server event, such as a shutdown, or a reply to a diagnostic request.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct RecordedEvent<'a> {
+pub(crate) struct RecordedEvent<'a> {
     /// The subject of the event.
     #[serde(borrow)]
-    pub subject: Cow<'a, str>,
+    pub(crate) subject: Cow<'a, str>,
     /// When the event arrived. RFC 3339.
     #[serde(default, borrow)]
-    pub at: Cow<'a, str>,
+    pub(crate) at: Cow<'a, str>,
     /// The original JSON payload.
     #[serde(borrow)]
-    pub payload: &'a RawValue,
+    pub(crate) payload: &'a RawValue,
 }
 
 impl RecordedEvent<'_> {
@@ -145,7 +145,7 @@ impl RecordingClock {
 
 impl RecordedEpoch<'_> {
     /// Returns the epoch's start time in nanoseconds since 1970, if recorded.
-    pub fn opened_ns(&self) -> Option<i64> {
+    pub(crate) fn opened_ns(&self) -> Option<i64> {
         parse_wall_ns(&self.opened)
     }
 

@@ -12,15 +12,15 @@ use crate::base::if_known;
 use crate::base::name::{printable, subject_token};
 
 /// The prefix of every alert event's `type`, which ends with the check's event name.
-pub const EVENT_TYPE: &str = "io.metawatch.meta.alert.v1";
+pub(crate) const EVENT_TYPE: &str = "io.metawatch.meta.alert.v1";
 /// The default of `--prefix`.
 pub const PREFIX: &str = "metawatch";
 /// The highest valid `seq`. JSON parsers that use floating point can't represent higher numbers exactly.
-pub const SEQ_MAX: u64 = (1 << 53) - 1;
+pub(crate) const SEQ_MAX: u64 = (1 << 53) - 1;
 /// The maximum length of a list in an event. Further entries are counted in `left_out`.
-pub const LIST_MAX: usize = 16;
+pub(crate) const LIST_MAX: usize = 16;
 /// The maximum number of notes in an event or a heartbeat.
-pub const NOTES_MAX: usize = 4;
+pub(crate) const NOTES_MAX: usize = 4;
 
 /// The watcher that sent an event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

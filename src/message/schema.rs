@@ -2,11 +2,9 @@
 
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
-use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use super::Event;
-use crate::message::Reason;
 
 /// The enums that may gain values. `State` and `Severity` may not, because a subscriber must understand them
 /// to act.

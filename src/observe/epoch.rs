@@ -26,18 +26,18 @@ use last_announcements::LastAnnouncements;
 use last_replies::DecodedReply;
 use servers::{PeerCoverage, PolledServers, ReceivedReplies};
 
-pub use conflict::{Conflict, ConflictKind};
-pub use data::{Counts, Ended, EpochData, Late, Respondent};
-pub use key::ServerKey;
-pub use last_replies::LastReplies;
+pub(crate) use conflict::Conflict;
+pub(crate) use data::{Counts, Ended, EpochData, Late, Respondent};
+pub(crate) use key::ServerKey;
+pub(crate) use last_replies::LastReplies;
 #[cfg(feature = "shell")]
 pub(crate) use plan::REPLY_WINDOW;
-pub use plan::{Expected, Plan};
+pub(crate) use plan::{Expected, Plan};
 
 /// An epoch ends when it has more replies than this.
-pub const REPLIES_MAX: usize = 65_536;
+pub(crate) const REPLIES_MAX: usize = 65_536;
 /// An epoch ends when it has received more payload bytes than this.
-pub const BYTES_MAX: usize = 64 << 20;
+pub(crate) const BYTES_MAX: usize = 64 << 20;
 /// How many rejected and how many late replies are kept as examples. All are counted.
 const EXAMPLES_MAX: usize = 256;
 /// The maximum number of cluster names that an epoch keeps from the servers' gateway lists.
@@ -59,7 +59,7 @@ pub(super) const SETTLE_FIRST_MAX: Duration = Duration::from_millis(50);
 
 /// A message or connection event that arrives during an epoch (one poll).
 #[derive(Clone, Copy, Debug)]
-pub enum EpochInput<'a> {
+pub(crate) enum EpochInput<'a> {
     /// A reply to the `JSZ` request of the epoch with this number.
     Jsz {
         /// The epoch number in the subject of the reply.
@@ -108,7 +108,7 @@ pub enum EpochInput<'a> {
 
 /// A poll of all servers that is still collecting replies.
 #[derive(Debug)]
-pub struct Epoch {
+pub(crate) struct Epoch {
     plan: Plan,
     opened: Stamp,
     connected_to: Option<PeerId>,
@@ -142,13 +142,13 @@ pub struct Epoch {
 
 impl Epoch {
     /// Opens the epoch at the moment when its requests are sent.
-    pub fn open(plan: Plan, now: Stamp) -> Self {
+    pub(crate) fn open(plan: Plan, now: Stamp) -> Self {
         Self::open_after(plan, now, LastReplies::default())
     }
 
     /// Like [`Self::open`], but uses the cached replies of earlier epochs to save parsing. The result is the
     /// same.
-    pub fn open_after(mut plan: Plan, now: Stamp, mut last_replies: LastReplies) -> Self {
+    pub(crate) fn open_after(mut plan: Plan, now: Stamp, mut last_replies: LastReplies) -> Self {
         last_replies.begin(plan.number);
         let servers = PolledServers::expected(std::mem::take(&mut plan.expected));
         let expects_same_servers = last_replies.expects(servers.keys()) && !plan.learning;
@@ -182,7 +182,7 @@ impl Epoch {
     }
 
     /// Records a message or a connection event.
-    pub fn receive(&mut self, now: Stamp, heard: EpochInput<'_>) {
+    pub(crate) fn receive(&mut self, now: Stamp, heard: EpochInput<'_>) {
         match heard {
             EpochInput::Jsz { epoch, payload } => self.receive_jsz(now, epoch, payload),
             EpochInput::Statsz { epoch, payload } => self.receive_statsz(now, epoch, payload),
@@ -200,7 +200,7 @@ impl Epoch {
     }
 
     /// Returns why the epoch has ended; `None` while it is open.
-    pub fn ended(&self, now: Stamp) -> Option<Ended> {
+    pub(crate) fn ended(&self, now: Stamp) -> Option<Ended> {
         if self.disconnected {
             return Some(Ended::Disconnected);
         }
@@ -218,7 +218,7 @@ impl Epoch {
     }
 
     /// Returns the time at which to call [`Self::ended`] again, unless a message arrives first.
-    pub fn wake_at(&self) -> Stamp {
+    pub(crate) fn wake_at(&self) -> Stamp {
         self.ends().0
     }
 
@@ -229,12 +229,12 @@ impl Epoch {
     }
 
     /// Closes the epoch.
-    pub fn close(self, now: Stamp, ended: Ended) -> EpochData {
+    pub(crate) fn close(self, now: Stamp, ended: Ended) -> EpochData {
         self.close_with_replies(now, ended).0
     }
 
     /// Closes the epoch. Also returns the reply cache, which saves parsing in the next epoch.
-    pub fn close_with_replies(mut self, now: Stamp, ended: Ended) -> (EpochData, LastReplies) {
+    pub(crate) fn close_with_replies(mut self, now: Stamp, ended: Ended) -> (EpochData, LastReplies) {
         // Also learn server names from unreadable messages.
         for server in self.rejects.iter().filter_map(|reject| reject.server.as_deref()) {
             self.servers.name(&ServerKey::of(server), &server.name);

@@ -5,9 +5,9 @@
 //! `replication`.
 
 pub(crate) mod asset_snapshot;
-pub mod epoch;
+pub(crate) mod epoch;
 pub(crate) mod gate_reports;
 pub(crate) mod inventory;
 pub(crate) mod replication;
-pub mod view;
-pub mod wire;
+pub(crate) mod view;
+pub(crate) mod wire;

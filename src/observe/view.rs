@@ -45,22 +45,22 @@ use crate::base::rules::Rules;
 use crate::observe::epoch::EpochData;
 use inconsistencies::Inconsistencies;
 
-pub use ages::HistoryTimes;
-pub use contact::TermLength;
-pub use history::{AlertedGroup, History, SavedHistory, read_leniently};
+pub(crate) use ages::HistoryTimes;
+pub(crate) use contact::TermLength;
+pub(crate) use history::{AlertedGroup, History, SavedHistory, read_leniently};
 pub(crate) use history::{SavedRuns, is_possible_size};
-pub use load::{Growth, Load, Restart, Run};
+pub(crate) use load::{Load, Run};
 pub(crate) use mesh::MESH_MAX;
 pub(crate) use mesh::RouteMesh;
 pub(crate) use meta_health::{HealthReport, HealthRequest, MetaHealth};
 pub(crate) use remarks::{RemarkKind, RemarkScope, Remarks};
 pub(crate) use restarts::{CrashLoop, LOOP_WINDOW, Restarts};
 pub(crate) use stores::{LossEvidence, LostStores, StoreUsage, Stores};
-pub use streak::Streak;
+pub(crate) use streak::Streak;
 pub(crate) use total_outages::{OutageStage, TotalOutage};
 pub(crate) use trackers::ROUTE_TIMEOUT_MIN;
 pub(crate) use types::label;
-pub use types::{
+pub(crate) use types::{
     Answer, Authority, Contact, EpochFacts, GroupView, LeaderChange, Opinion, Part, PeerView, Removed,
     RemovedPeer, Route, ServerView, Symptoms, UnagreedRemoval,
 };
@@ -70,27 +70,27 @@ const NAMED_MAX: usize = 32;
 
 /// The state of a whole NATS system, merged from the current epoch and the history.
 #[derive(Clone, Debug)]
-pub struct ClusterView {
+pub(crate) struct ClusterView {
     /// The epoch that the view was made from.
-    pub epoch: EpochFacts,
+    pub(crate) epoch: EpochFacts,
     /// The meta groups, ordered by key.
-    pub groups: Vec<GroupView>,
+    pub(crate) groups: Vec<GroupView>,
     /// How many of the groups have a peer that responds.
-    pub answering_groups: usize,
+    pub(crate) answering_groups: usize,
     /// The old keys of groups that now have a different key, for example after a domain change. Any state
     /// stored under these keys is obsolete.
-    pub superseded: BTreeSet<Name>,
+    pub(crate) superseded: BTreeSet<Name>,
     /// Every server that responded, ordered by domain and name.
-    pub servers: Vec<ServerView>,
+    pub(crate) servers: Vec<ServerView>,
     /// The smallest ID among the responding servers. An unnamed system derives its ID from it.
-    pub smallest_run: Option<Name>,
+    pub(crate) smallest_run: Option<Name>,
     /// The warnings and notes.
     pub(crate) remarks: Remarks,
 }
 
 impl ClusterView {
     /// Returns the group with this key.
-    pub fn group(&self, key: &Name) -> Option<&GroupView> {
+    pub(crate) fn group(&self, key: &Name) -> Option<&GroupView> {
         self.groups.binary_search_by(|group| group.key.cmp(key)).ok().map(|index| &self.groups[index])
     }
 
@@ -104,7 +104,7 @@ impl ClusterView {
 }
 
 /// Merges what an epoch gathered with what is remembered from earlier epochs.
-pub fn merge(epoch: &EpochData, history: &mut History, rules: &Rules) -> ClusterView {
+pub(crate) fn merge(epoch: &EpochData, history: &mut History, rules: &Rules) -> ClusterView {
     let epoch = &*history.follow_domains(epoch);
     let mut remarks = Remarks::default();
     inconsistencies::conflicts(epoch, &mut remarks);
@@ -157,7 +157,6 @@ pub(crate) fn facts(epoch: &EpochData, history: &History) -> EpochFacts {
         missing: missing.collect(),
         counts: epoch.counts,
         rejects: rejects.collect(),
-        slowest: epoch.delays().max().unwrap_or_default(),
         informative: !epoch.replies.is_empty(),
     }
 }

@@ -13,7 +13,7 @@
 mod advisory;
 mod extra;
 mod fields;
-pub mod health;
+pub(crate) mod health;
 mod json;
 mod lenient;
 mod shapes;
@@ -25,11 +25,11 @@ use std::fmt;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-pub use advisory::{Advisory, AdvisoryKind, ELECTIONS, SUBJECTS as ADVISORIES, decode_advisory};
-pub use fields::FLAWS_MAX;
-pub use statsz::{RouteTo, Statsz};
-pub use template::{Changes, Template, Templates};
-pub use version::{Version, decides_alone, version};
+pub(crate) use advisory::{Advisory, AdvisoryKind, ELECTIONS, SUBJECTS as ADVISORIES, decode_advisory};
+pub(crate) use fields::FLAWS_MAX;
+pub(crate) use statsz::Statsz;
+pub(crate) use template::{Changes, Template, Templates};
+pub(crate) use version::{Version, decides_alone, version};
 pub(crate) use version::{
     has_raftz, has_rescue, healthz_can_deadlock, hides_write_error_from_healthz, responds_in_lame_duck_mode,
 };
@@ -42,9 +42,9 @@ use fields::Flaws;
 use shapes::Object;
 
 /// Larger replies are not decoded. A real one has 1.2 to 1.4 kB and grows by about 80 bytes for each peer.
-pub const REPLY_BYTES_MAX: usize = 4 << 20;
+pub(crate) const REPLY_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of entries read from one list of replicas or routes. Further entries are only counted.
-pub const ROWS_MAX: usize = 20_000;
+pub(crate) const ROWS_MAX: usize = 20_000;
 /// The largest valid number of bytes, streams or requests. A server whose counter underflows reports values
 /// like 2^64 - 1.
 const AMOUNT_MAX: i64 = 1 << 60;
@@ -55,43 +55,43 @@ const ENVELOPE_BYTES_MAX: usize = 64 << 10;
 
 /// The sender of a reply or an event.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Server {
+pub(crate) struct Server {
     /// How many messages this server had sent. Of two replies to one request, the one with the higher number
     /// is later.
-    pub sequence: u64,
+    pub(crate) sequence: u64,
     /// The configured server name.
-    pub name: Name,
+    pub(crate) name: Name,
     /// The peer ID of this server: the hash of its full name.
-    pub peer: PeerId,
+    pub(crate) peer: PeerId,
     /// The ID of this run of the server (`N…`). Every start creates a new one.
-    pub id: Name,
+    pub(crate) id: Name,
     /// The cluster of the server; empty if it belongs to none.
-    pub cluster: Name,
+    pub(crate) cluster: Name,
     /// The JetStream domain; empty if there is none.
-    pub domain: Name,
+    pub(crate) domain: Name,
     /// The version of nats-server.
-    pub version: Name,
+    pub(crate) version: Name,
     /// Whether the server's configuration enables JetStream. This stays true if a removal from the meta group or a
     /// full disk disables JetStream, but not if a reload does (measured on 2.10.25, 2.12.8 and 2.15.4).
-    pub is_jetstream_configured: bool,
+    pub(crate) is_jetstream_configured: bool,
 }
 
 /// A decoded reply to `$SYS.REQ.SERVER.PING.JSZ`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reply {
+pub(crate) struct Reply {
     /// The server that responded.
-    pub server: Server,
+    pub(crate) server: Server,
     /// What the server reports about its JetStream.
-    pub jetstream: JetStream,
+    pub(crate) jetstream: JetStream,
     /// What was wrong with the reply and was ignored, such as `data.meta_cluster.cluster_size is no number`:
     /// the first [`FLAWS_MAX`] flaws, bounded and printable. Empty for the reply of a real server.
-    pub flaws: Vec<String>,
+    pub(crate) flaws: Vec<String>,
 }
 
 impl Reply {
     /// Whether both replies come from the same server process and are equal except for the sequence number,
     /// the times since the last contacts, and the load. Never true for replies with flaws.
-    pub fn says_the_same(&self, other: &Self) -> bool {
+    pub(crate) fn says_the_same(&self, other: &Self) -> bool {
         let (one, two) = (&self.server, &other.server);
         let same_run = one.peer == two.peer
             && (&one.name, &one.id, &one.cluster, &one.domain, &one.version)
@@ -107,7 +107,7 @@ impl Reply {
 /// A server's JetStream state, as the server reports it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(clippy::large_enum_variant, reason = "nearly every reply is that of a member")]
-pub enum JetStream {
+pub(crate) enum JetStream {
     /// The server is a peer of a meta group.
     Member(Meta),
     /// The server runs JetStream without a cluster. A server on which JetStream was just enabled reports the
@@ -121,7 +121,7 @@ pub enum JetStream {
 
 impl JetStream {
     /// Returns what a peer reports about its meta group.
-    pub fn meta(&self) -> Option<&Meta> {
+    pub(crate) fn meta(&self) -> Option<&Meta> {
         if let Self::Member(meta) = self { Some(meta) } else { None }
     }
 
@@ -130,64 +130,64 @@ impl JetStream {
     }
 
     /// Returns the load of a peer.
-    pub fn usage(&self) -> Option<&Usage> {
+    pub(crate) fn usage(&self) -> Option<&Usage> {
         self.meta().map(|meta| &meta.usage)
     }
 }
 
 /// What one server reports about its meta group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Meta {
+pub(crate) struct Meta {
     /// The cluster of the server that responds. It does not identify the group: peers of a group that spans
     /// clusters report different ones.
-    pub cluster: Name,
+    pub(crate) cluster: Name,
     /// The server name of the leader, if this server knows one.
-    pub leader: Option<Name>,
+    pub(crate) leader: Option<Name>,
     /// The peer ID of the leader, if this server knows one.
-    pub leader_id: Option<PeerId>,
+    pub(crate) leader_id: Option<PeerId>,
     /// The peers that this server lists. Up to 2.14 only the leader lists any; from 2.15 on every peer does.
     /// No server lists itself, except servers of 2.15 without a leader.
-    pub rows: Vec<Row>,
+    pub(crate) rows: Vec<Row>,
     /// How many entries of the peer list could not be read (not an object, or without a valid peer ID) or
     /// were over the limit ([`ROWS_MAX`]). A value that is not a list counts as one row.
-    pub unreadable_rows: u32,
+    pub(crate) unreadable_rows: u32,
     /// How many peers the group has, including dead ones (`cluster_size`), as sent.
-    pub size: i64,
+    pub(crate) size: i64,
     /// How many peers form a quorum, if the server reports it (2.15).
-    pub quorum_needed: Option<i64>,
+    pub(crate) quorum_needed: Option<i64>,
     /// Whether an operator lowered the quorum (`rescue`, 2.15).
-    pub rescue: bool,
+    pub(crate) rescue: bool,
     /// The load of this server.
-    pub usage: Usage,
+    pub(crate) usage: Usage,
 }
 
 /// A peer's JetStream load as it reports it: streams, consumers, storage and pending API requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Usage {
+pub(crate) struct Usage {
     /// How many stream replicas the peer stores (`data.streams`).
-    pub streams: Reading,
+    pub(crate) streams: Reading,
     /// How many consumer replicas the peer stores (`data.consumers`).
-    pub consumers: Reading,
+    pub(crate) consumers: Reading,
     /// How many bytes the peer's streams use on disk (`data.storage`).
-    pub storage: Reading,
+    pub(crate) storage: Reading,
     /// How many bytes of disk the peer's streams have reserved (`data.reserved_storage`). Streams without a
     /// limit reserve nothing.
-    pub reserved_storage: Reading,
+    pub(crate) reserved_storage: Reading,
     /// How many bytes of disk JetStream may use (`data.config.max_storage`); 0 before JetStream has started.
-    pub max_storage: Reading,
+    pub(crate) max_storage: Reading,
     /// How many JetStream API requests wait (`meta_cluster.pending`, since 2.10.21).
-    pub pending: Reading,
+    pub(crate) pending: Reading,
     /// How many nanoseconds the last snapshot of the meta group took on this server
     /// (`meta_cluster.snapshot.last_duration`, since 2.11.11 and 2.12.2); absent before the first snapshot.
-    pub snapshot_ns: Reading,
+    pub(crate) snapshot_ns: Reading,
     /// When the last snapshot of the meta group began, in seconds since 1970
     /// (`meta_cluster.snapshot.last_time`); 0 if the server has written none since its start.
-    pub snapshot_time: Reading,
+    pub(crate) snapshot_time: Reading,
 }
 
 /// A number in the report of a server; absent if it was not sent or is invalid.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reading {
+pub(crate) struct Reading {
     number: Option<NonZeroU64>,
     /// Storage for the numbers of [`extra::ExtraUsage`], because adding a field to [`Usage`] would break the
     /// public API.
@@ -196,7 +196,7 @@ pub struct Reading {
 
 impl Reading {
     /// Returns the number; `None` if it is absent.
-    pub fn get(self) -> Option<u64> {
+    pub(crate) fn get(self) -> Option<u64> {
         self.number.map(|above| above.get() - 1)
     }
 }
@@ -290,29 +290,29 @@ impl Usage {
 
 /// What one server reports about one peer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Row {
+pub(crate) struct Row {
     /// The peer.
-    pub peer: PeerId,
+    pub(crate) peer: PeerId,
     /// The peer's name; `None` if the server does not know it (`Server name unknown at this time …`).
-    pub name: Option<Name>,
+    pub(crate) name: Option<Name>,
     /// The offline flag that the server sent; false if absent.
-    pub offline: bool,
+    pub(crate) offline: bool,
     /// Whether `offline` was present but not a boolean. The row is then no evidence that the peer is healthy.
-    pub offline_unreadable: bool,
+    pub(crate) offline_unreadable: bool,
     /// Whether the peer was seen recently and has caught up. Only the value of the leader counts, and `false`
     /// alone doesn't indicate a fault.
-    pub current: bool,
+    pub(crate) current: bool,
     /// Nanoseconds since the last contact. 0 means that there was no contact in this term. Negative after a
     /// clock jump.
-    pub active_ns: i64,
+    pub(crate) active_ns: i64,
     /// How many operations the peer is behind; 0 if absent.
-    pub lag: u64,
+    pub(crate) lag: u64,
 }
 
 impl Row {
     /// Returns how long ago the last contact was. `None` if there was none in this term, and after a clock
     /// jump.
-    pub fn last_contact(&self) -> Option<Duration> {
+    pub(crate) fn last_contact(&self) -> Option<Duration> {
         u64::try_from(self.active_ns).ok().filter(|ns| *ns > 0).map(Duration::from_nanos)
     }
 
@@ -324,17 +324,17 @@ impl Row {
 
 /// The announcement of a server that it is about to stop.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Announcement {
+pub(crate) struct Announcement {
     /// The server that stops.
-    pub server: Server,
+    pub(crate) server: Server,
     /// How the server stops.
-    pub kind: AnnouncementKind,
+    pub(crate) kind: AnnouncementKind,
 }
 
 /// How a server announced its stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum AnnouncementKind {
+pub(crate) enum AnnouncementKind {
     /// The server shuts down now.
     Shutdown,
     /// Lame duck mode: the server disconnects its clients first. Older versions stop responding immediately.
@@ -350,19 +350,19 @@ impl fmt::Display for AnnouncementKind {
 
 /// A payload that could not be used, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reject {
+pub(crate) struct Reject {
     /// What was wrong.
-    pub reason: RejectReason,
+    pub(crate) reason: RejectReason,
     /// A description for people, bounded and printable.
-    pub detail: String,
+    pub(crate) detail: String,
     /// The sender, if it could be read. That server is alive, whatever it sent.
-    pub server: Option<Box<Server>>,
+    pub(crate) server: Option<Box<Server>>,
 }
 
 /// What is wrong with a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum RejectReason {
+pub(crate) enum RejectReason {
     /// Larger than [`REPLY_BYTES_MAX`].
     TooLarge,
     /// Not the JSON that a server sends: truncated, without a server name, or without what was asked for.
@@ -372,7 +372,7 @@ pub enum RejectReason {
 }
 
 /// Decodes one reply to `JSZ`.
-pub fn decode_jsz(payload: &[u8]) -> Result<Reply, Reject> {
+pub(crate) fn decode_jsz(payload: &[u8]) -> Result<Reply, Reject> {
     match strict::<json::JszReply<'_>>(payload)? {
         Ok(json) => jsz(json, Flaws::default()),
         Err(error) => lenient::Text::of(payload).jsz(&error),
@@ -389,7 +389,7 @@ fn jsz(json: json::JszReply<'_>, flaws: Flaws) -> Result<Reply, Reject> {
 }
 
 /// Decodes one reply to `STATSZ`.
-pub fn decode_statsz(payload: &[u8]) -> Result<Statsz, Reject> {
+pub(crate) fn decode_statsz(payload: &[u8]) -> Result<Statsz, Reject> {
     match strict::<json::StatszReply<'_>>(payload)? {
         Ok(json) => statsz_of(json, Flaws::default()),
         Err(error) => lenient::Text::of(payload).statsz(&error),
@@ -407,7 +407,7 @@ fn statsz_of(json: json::StatszReply<'_>, flaws: Flaws) -> Result<Statsz, Reject
 
 /// Decodes the event that a server sends on `$SYS.SERVER.<id>.SHUTDOWN` or `….LAMEDUCK`; `None` for other
 /// subjects.
-pub fn decode_event(subject: &str, payload: &[u8]) -> Option<Result<Announcement, Reject>> {
+pub(crate) fn decode_event(subject: &str, payload: &[u8]) -> Option<Result<Announcement, Reject>> {
     let (_, last) = subject.rsplit_once('.')?;
     let kind = match last {
         "SHUTDOWN" => AnnouncementKind::Shutdown,

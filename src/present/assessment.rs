@@ -28,7 +28,7 @@ use crate::observe::view::{EpochFacts, GroupView, Part, PeerView};
 use crate::pipeline::Step;
 use crate::publish::event;
 use crate::publish::event::heartbeat::worst_first;
-pub use status::Status;
+pub(crate) use status::Status;
 
 #[derive(Clone)]
 pub(crate) struct Assessment<'a> {
@@ -80,23 +80,23 @@ pub(super) struct AssessedFinding<'a> {
 
 /// The total numbers of meta groups, peers, servers and open incidents in a system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Counts {
+pub(crate) struct Counts {
     /// Meta groups.
-    pub groups: u64,
+    pub(crate) groups: u64,
     /// Meta groups that are not `OK`.
-    pub groups_not_ok: u64,
+    pub(crate) groups_not_ok: u64,
     /// Peers of all groups.
-    pub peers: u64,
+    pub(crate) peers: u64,
     /// Peers that are offline.
-    pub offline: u64,
+    pub(crate) offline: u64,
     /// Peers that are suspected to be offline.
-    pub suspected: u64,
+    pub(crate) suspected: u64,
     /// Servers that responded.
-    pub servers: u64,
+    pub(crate) servers: u64,
     /// Servers that responded and are not in a meta group.
-    pub servers_without_group: u64,
+    pub(crate) servers_without_group: u64,
     /// Open incidents.
-    pub incidents: u64,
+    pub(crate) incidents: u64,
 }
 
 impl<'a> Assessment<'a> {
@@ -160,11 +160,6 @@ impl<'a> Assessment<'a> {
 
     pub(crate) fn with_assets(self, assets: &'a AssetOverview) -> Self {
         Self { assets, ..self }
-    }
-
-    /// Returns the keys of the meta groups whose status is WARNING, CRITICAL or UNKNOWN.
-    pub(crate) fn not_ok(&self) -> impl Iterator<Item = &'a Name> {
-        self.groups.iter().filter(|group| group.status != Status::Ok).map(|group| &group.view.key)
     }
 
     pub(super) fn group(&self, key: &Name) -> Option<&GroupAssessment<'a>> {

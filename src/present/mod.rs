@@ -5,16 +5,16 @@
 pub(crate) mod assessment;
 pub(crate) mod asset_reports;
 pub(crate) mod assets;
-pub mod page;
+pub(crate) mod page;
 mod peers;
-pub mod report;
+pub(crate) mod report;
 pub(crate) mod runbook;
-pub mod screen;
-pub mod status;
+pub(crate) mod screen;
+pub(crate) mod status;
 #[cfg(feature = "shell")]
 pub(crate) mod status_document;
 pub(crate) mod stop_report;
-pub mod table;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 pub(crate) mod text;

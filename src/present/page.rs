@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The exact script of the page, so that a content security policy can name its hash.
-pub const SCRIPT: &str = include_str!("page/page.js");
+pub(crate) const SCRIPT: &str = include_str!("page/page.js");
 /// The exact style sheet of the page.
-pub const STYLE: &str = include_str!("page/page.css");
+pub(crate) const STYLE: &str = include_str!("page/page.css");
 const PAGE: &str = include_str!("page/page.html");
 
 /// A runbook hint for browsers that have JavaScript disabled.
@@ -23,13 +23,13 @@ const ALL_DOWN: &str = "<p>If no server is responding, read <code>metawatch expl
 const SIZE: Size = Size { columns: 100, rows: 120 };
 
 /// Returns the document for `/status.json` and `/events`: one line, which is `null` if there is no status.
-pub fn document(status: Option<&SystemStatus>) -> String {
+pub(crate) fn document(status: Option<&SystemStatus>) -> String {
     // Strings, numbers, lists and maps with string keys can always be serialized.
     serde_json::to_string(&status).unwrap_or_else(|_| "null".to_owned())
 }
 
 /// Renders the status page as HTML.
-pub fn page(status: Option<&Arc<SystemStatus>>, version: &str, now_ns: i64) -> String {
+pub(crate) fn page(status: Option<&Arc<SystemStatus>>, version: &str, now_ns: i64) -> String {
     render_html(&document(status.map(AsRef::as_ref)), &text(status, None, now_ns), None, version)
 }
 

@@ -1,33 +1,33 @@
 //! The result of `metawatch check`: an overall verdict with its reasons, which every output format renders.
 
-pub mod exposition;
+pub(crate) mod exposition;
 mod finding;
-pub mod json;
-pub mod lines;
-pub mod nagios;
-pub mod numbers;
+pub(crate) mod json;
+pub(crate) mod lines;
+pub(crate) mod nagios;
+pub(crate) mod numbers;
 pub(crate) mod open_alerts;
-pub mod prometheus;
-pub mod selection;
-pub mod settled;
+pub(crate) mod prometheus;
+pub(crate) mod selection;
+pub(crate) mod settled;
 mod summary;
-pub mod text;
-pub mod words;
+pub(crate) mod text;
+pub(crate) mod words;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-pub use super::assessment::Status;
+pub(crate) use super::assessment::Status;
 use super::assessment::{Assessment, reasons};
 use super::assets::AssetOverview;
-pub use super::table;
-pub use super::text::style;
+pub(crate) use super::table;
+pub(crate) use super::text::style;
 use crate::decide::advice::note_without_a_group;
 use crate::message::EventEpoch;
-pub use finding::{FindingReport, PeerReport};
-pub use numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
+pub(crate) use finding::{FindingReport, PeerReport};
+pub(crate) use numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
 
 /// How many findings are printed with details.
 const FINDINGS_MAX: usize = 20;
@@ -43,36 +43,36 @@ pub(crate) struct Report<'a> {
 
 /// The overall verdict, with its findings and statistics.
 #[derive(Clone, Debug, Serialize)]
-pub struct CheckReport {
+pub(crate) struct CheckReport {
     /// The overall status, such as OK or CRITICAL.
-    pub status: Status,
+    pub(crate) status: Status,
     /// The exit code of `metawatch check` for this status.
-    pub code: u8,
+    pub(crate) code: u8,
     /// A human-readable one-line summary.
-    pub summary: String,
+    pub(crate) summary: String,
     /// Why the verdict is unknown, or unknown for some peers or groups; otherwise empty.
-    pub unknown: Vec<String>,
+    pub(crate) unknown: Vec<String>,
     /// The findings, the worst first.
-    pub findings: Vec<FindingReport>,
+    pub(crate) findings: Vec<FindingReport>,
     /// The statistics of each meta group.
-    pub groups: Vec<GroupNumbers>,
+    pub(crate) groups: Vec<GroupNumbers>,
     /// Problems of the system that concern no particular peer, such as two servers with the same name.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// Informational remarks, which don't affect the status.
-    pub notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
     /// The statistics of the last poll of the servers; `null` if there was none.
-    pub epoch: Option<EventEpoch>,
+    pub(crate) epoch: Option<EventEpoch>,
     /// How many times the servers were polled.
-    pub epochs: u64,
+    pub(crate) epochs: u64,
     /// The results of each check for each group.
     #[serde(skip)]
-    pub checks: Vec<CheckNumbers>,
+    pub(crate) checks: Vec<CheckNumbers>,
     /// How long the last epoch took.
     #[serde(skip)]
-    pub elapsed: std::time::Duration,
+    pub(crate) elapsed: std::time::Duration,
     /// When the last epoch ended, in nanoseconds since 1970.
     #[serde(skip)]
-    pub closed_ns: Option<i64>,
+    pub(crate) closed_ns: Option<i64>,
 }
 
 impl CheckReport {
@@ -130,7 +130,7 @@ impl CheckReport {
     }
 
     /// Creates an UNKNOWN report for a check that failed before it could poll the servers.
-    pub fn failed(message: &str) -> Self {
+    pub(crate) fn failed(message: &str) -> Self {
         Self {
             status: Status::Unknown,
             code: Status::Unknown.code(),
@@ -150,7 +150,7 @@ impl CheckReport {
 
     /// Adds these connection and authentication flags to the suggested `nats` CLI commands.
     #[must_use]
-    pub fn with_login(mut self, flags: &str) -> Self {
+    pub(crate) fn with_login(mut self, flags: &str) -> Self {
         for finding in &mut self.findings {
             let advice = std::mem::take(&mut finding.advice);
             finding.advice = advice.into_iter().map(|advice| advice.with_login(flags)).collect();
@@ -164,12 +164,12 @@ impl CheckReport {
     }
 
     /// Returns the reasons for an unknown verdict, omitting any reason that the summary already states.
-    pub fn other_reasons(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn other_reasons(&self) -> impl Iterator<Item = &String> {
         self.unknown.iter().filter(|reason| **reason != self.summary)
     }
 
     /// Returns the findings that report a problem.
-    pub fn bad(&self) -> impl Iterator<Item = &FindingReport> {
+    pub(crate) fn bad(&self) -> impl Iterator<Item = &FindingReport> {
         self.findings.iter().filter(|finding| finding.is_bad())
     }
 
@@ -191,7 +191,7 @@ impl CheckReport {
 
     /// Keeps only the findings and groups that have a problem or are unknown.
     #[must_use]
-    pub fn only_problems(mut self) -> Self {
+    pub(crate) fn only_problems(mut self) -> Self {
         self.findings.retain(|finding| finding.status() != Status::Ok);
         let groups: BTreeSet<&str> = self.findings.iter().map(|finding| finding.group.as_str()).collect();
         self.groups.retain(|group| groups.contains(group.numbers.name.as_str()));

@@ -18,9 +18,11 @@ use crate::present::report::Status;
 use crate::present::report::style::{Tone, ago};
 use crate::present::status::SystemStatus;
 
+pub(crate) use super::text::line::Line;
 use super::text::line::hard_wrapped;
-pub use super::text::line::{Line, Span};
-pub use keys::{Controls, Key, Reaction, Sort};
+#[cfg(test)]
+pub(crate) use keys::Sort;
+pub(crate) use keys::{Controls, Key, Reaction};
 
 /// The smallest useful width of a terminal.
 const COLUMNS_MIN: usize = 20;
@@ -33,16 +35,16 @@ const STALE_MIN: Duration = Duration::from_secs(10);
 
 /// The size of a terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Size {
+pub(crate) struct Size {
     /// The number of characters in a line.
-    pub columns: usize,
+    pub(crate) columns: usize,
     /// The number of lines.
-    pub rows: usize,
+    pub(crate) rows: usize,
 }
 
 /// The state of the live view: the latest status and the user's display settings.
 #[derive(Clone, Debug, Default)]
-pub struct Viewer {
+pub(crate) struct Viewer {
     /// The status after the last epoch.
     latest: Option<Arc<SystemStatus>>,
     /// The status that was shown when the screen was paused.
@@ -55,17 +57,17 @@ pub struct Viewer {
 
 impl Viewer {
     /// Creates a viewer that has no status yet.
-    pub fn new(only_problems: bool) -> Self {
+    pub(crate) fn new(only_problems: bool) -> Self {
         Self { controls: Controls { only_problems, ..Controls::default() }, ..Self::default() }
     }
 
     /// Stores the status after an epoch.
-    pub fn take(&mut self, status: Arc<SystemStatus>) {
+    pub(crate) fn take(&mut self, status: Arc<SystemStatus>) {
         self.latest = Some(status);
     }
 
     /// Sets the error that prevents polling, or clears it with `None`.
-    pub fn set_trouble(&mut self, trouble: Option<String>) {
+    pub(crate) fn set_trouble(&mut self, trouble: Option<String>) {
         self.trouble = trouble;
     }
 
@@ -78,7 +80,7 @@ impl Viewer {
     }
 
     /// Handles a key press.
-    pub fn press(&mut self, key: Key, size: Size) -> Reaction {
+    pub(crate) fn press(&mut self, key: Key, size: Size) -> Reaction {
         let before = self.controls.paused;
         let room = body_rows(size, self.head(size, 0).len());
         let extent = self.body(size).len();
@@ -90,7 +92,8 @@ impl Viewer {
     }
 
     /// Returns the user's settings.
-    pub fn controls(&self) -> &Controls {
+    #[cfg(test)]
+    pub(crate) fn controls(&self) -> &Controls {
         &self.controls
     }
 
@@ -99,7 +102,7 @@ impl Viewer {
     }
 
     /// Returns the lines of the screen, at most as many as fit. `now_ns` is the wall clock.
-    pub fn draw(&self, size: Size, now_ns: i64) -> Vec<Line> {
+    pub(crate) fn draw(&self, size: Size, now_ns: i64) -> Vec<Line> {
         if size.columns < COLUMNS_MIN || size.rows < ROWS_MIN {
             return self.tiny(size);
         }
@@ -211,7 +214,7 @@ fn since(timestamp: &str, now_ns: i64) -> String {
 }
 
 /// Returns one line for an epoch, for output without a terminal: `2026-11-22T20:43:42.300Z CRITICAL  …`.
-pub fn plain_line(status: &SystemStatus) -> Line {
+pub(crate) fn plain_line(status: &SystemStatus) -> Line {
     let mut line = Line::default();
     line.push(Some(Tone::Faint), &status.timestamp);
     line.push(None, " ");

@@ -3,4 +3,4 @@
 pub(super) mod command;
 pub(super) mod line;
 pub(crate) mod names;
-pub mod style;
+pub(crate) mod style;

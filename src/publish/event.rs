@@ -4,41 +4,30 @@
 mod assets;
 mod build;
 mod explain;
-pub mod heartbeat;
-pub mod snapshot;
+pub(crate) mod heartbeat;
+pub(crate) mod snapshot;
 mod summary;
 pub(crate) mod summary_parts;
 mod truncate;
 
-use std::collections::BTreeMap;
-
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-use crate::base::if_known;
-use crate::base::name::{printable, subject_token};
 use crate::decide::advice::shell_quoted;
-use crate::message::{
-    Advice, AffectedAsset, AssetImpact, CatchUp, Cause, Diagnosis, EVENT_TYPE, Event, EventEpoch, EventGroup,
-    EventPeer, Evidence, Grounds, LIST_MAX, Measure, Monitor, NOTES_MAX, Reason, Severity, State,
-};
+use crate::message::{Advice, Cause, Event, Severity};
 
 pub(crate) use build::build;
-pub use build::{EventContext, event_group};
+pub(crate) use build::{EventContext, event_group};
 pub(crate) use build::{event_epoch, evidence, opinion, page_summary};
-pub use explain::Explained;
 pub(crate) use explain::explain_finding;
 pub(crate) use heartbeat::fit::fit_heartbeat;
-pub use snapshot::Snapshot;
-pub use summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX, more_unwell, peers_online, sums, well, without_a_list};
+pub(crate) use snapshot::Snapshot;
+pub(crate) use summary::{GROUPS_NAMED_MAX, peers_online, sums, well, without_a_list};
 pub(crate) use summary::{
     PeerCounts, failures_survived, group_headline, peers_online_as_listed, peers_online_briefly,
 };
-pub use truncate::{Fit, fit_to, header_bytes};
+pub(crate) use truncate::{Fit, fit_to, header_bytes};
 
 /// The maximum size of an event as JSON, in bytes. A larger event has its lists truncated until it fits. An
 /// event can exceed this size only if the names in it are over a hundred bytes each.
-pub const EVENT_BYTES_MAX: usize = 4_000;
+pub(crate) const EVENT_BYTES_MAX: usize = 4_000;
 
 /// Returns the command that explains an alert with this cause.
 pub(crate) fn explain_command(code: &str, cause: Option<&str>) -> String {
@@ -83,7 +72,7 @@ impl Outgoing {
     /// An alert gets a second `resolved` event if the peer's replicas catch up later. That event is not
     /// copied: the first has already resolved the page, so a copy could only resolve a later page by mistake.
     #[must_use]
-    pub fn critical_copy(&self) -> Option<Self> {
+    pub(crate) fn critical_copy(&self) -> Option<Self> {
         if self.event.severity != Severity::Critical || self.event.recovered_at.is_some() {
             return None;
         }

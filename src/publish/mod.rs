@@ -3,8 +3,8 @@
 //! Events stay in the `outbox` until they are delivered. `replicated_state` carries them and the open alerts
 //! across a restart or a takeover, and `history` records past incidents.
 
-pub mod event;
+pub(crate) mod event;
 pub(crate) mod history;
-pub mod outbox;
-pub mod replicated_state;
-pub mod system;
+pub(crate) mod outbox;
+pub(crate) mod replicated_state;
+pub(crate) mod system;

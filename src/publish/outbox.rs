@@ -18,7 +18,7 @@ use crate::publish::event::Outgoing;
 
 mod stages;
 
-pub use stages::Stage;
+pub(crate) use stages::Stage;
 use stages::Stages;
 
 /// The maximum number of dropped events whose IDs are kept for logging. Any further ones are only counted.
@@ -26,7 +26,7 @@ const LOSSES_MAX: usize = 16;
 
 /// Why an event was dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Loss {
+pub(crate) enum Loss {
     /// Too many events were waiting.
     #[error("too many events are waiting")]
     NoRoom,
@@ -40,11 +40,11 @@ pub enum Loss {
 
 /// An event to be published, with its number in the outbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Dispatched {
+pub(crate) struct Dispatched {
     /// The event's sequence number in the outbox.
-    pub place: u64,
+    pub(crate) place: u64,
     /// The event.
-    pub outgoing: Outgoing,
+    pub(crate) outgoing: Outgoing,
 }
 
 /// Ranks events for eviction from a full outbox, which drops the lowest first.
@@ -80,7 +80,7 @@ struct Entry {
 /// incidents, and then the rest, oldest first. The latest event of a firing critical alert is therefore
 /// evicted last.
 #[derive(Clone, Debug)]
-pub struct Outbox {
+pub(crate) struct Outbox {
     /// The events by their place, which is a sequence number assigned on insertion.
     entries: BTreeMap<u64, Entry>,
     next_place: u64,
@@ -102,7 +102,7 @@ pub struct Outbox {
 
 impl Outbox {
     /// Creates an outbox for at most `limit` events.
-    pub fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self {
             entries: BTreeMap::new(),
             next_place: 0,
@@ -122,13 +122,13 @@ impl Outbox {
     /// Adds a new event, which is held until [`Self::release`]. If `repeat_at` is set, the event is published
     /// again at that time for subscribers that were reconnecting, unless its incident has a newer event by
     /// then.
-    pub fn enqueue(&mut self, outgoing: Outgoing, repeat_at: Option<Stamp>) {
+    pub(crate) fn enqueue(&mut self, outgoing: Outgoing, repeat_at: Option<Stamp>) {
         self.insert(outgoing, Stage::Held, repeat_at);
     }
 
     /// Replaces this standby's or reserve's outbox with the active watcher's events, so that we can deliver
     /// them if we take over.
-    pub fn replace(&mut self, events: Vec<Outgoing>) {
+    pub(crate) fn replace(&mut self, events: Vec<Outgoing>) {
         for place in self.entries.keys().copied().collect::<Vec<_>>() {
             self.remove(place);
         }
@@ -138,7 +138,7 @@ impl Outbox {
     }
 
     /// Adds another watcher's undelivered events, keeping each incident's events in `seq` order.
-    pub fn merge(&mut self, events: Vec<Outgoing>) {
+    pub(crate) fn merge(&mut self, events: Vec<Outgoing>) {
         for event in events {
             let (incident, seq) = (event.event.incident.clone(), event.event.seq);
             self.insert(event, Stage::Held, None);
@@ -155,12 +155,12 @@ impl Outbox {
     }
 
     /// Returns the outbox position that the next event will get. All existing events have lower positions.
-    pub fn next_place(&self) -> u64 {
+    pub(crate) fn next_place(&self) -> u64 {
         self.next_place
     }
 
     /// Releases the held events before the outbox position `end` for publishing.
-    pub fn release(&mut self, end: u64) {
+    pub(crate) fn release(&mut self, end: u64) {
         while let Some(place) = self.stages.held.first().copied()
             && place < end
         {
@@ -171,7 +171,7 @@ impl Outbox {
     /// Holds back the unsent events, because this watcher is no longer active. Events that were already sent
     /// stay in flight, so that their delivery can still be confirmed. If they were held too, a watcher that
     /// loses the active role during every slow poll would resend them forever.
-    pub fn hold(&mut self) {
+    pub(crate) fn hold(&mut self) {
         let unsent = self.entries.keys().filter(|place| !self.stages.in_flight.contains(place));
         for place in unsent.copied().collect::<Vec<_>>() {
             self.set_stage(place, Stage::Held);
@@ -180,7 +180,7 @@ impl Outbox {
 
     /// Returns up to `room` events to publish over the connection `generation`, in order, and marks them as
     /// in flight. With `one_each`, at most one event of each incident is in flight.
-    pub fn dispatch(&mut self, room: usize, generation: u64, one_each: bool) -> Vec<Dispatched> {
+    pub(crate) fn dispatch(&mut self, room: usize, generation: u64, one_each: bool) -> Vec<Dispatched> {
         let from = if one_each { &self.ready } else { &self.stages.queued };
         let places: Vec<u64> = from.iter().take(room).copied().collect();
         places.into_iter().filter_map(|place| self.send(place, generation)).collect()
@@ -188,7 +188,12 @@ impl Outbox {
 
     /// Returns up to `room` events to send to JetStream, taking only the oldest event of each incident. First
     /// attempts come first, followed by up to `again` retries.
-    pub fn dispatch_to_stream(&mut self, room: usize, again: usize, generation: u64) -> Vec<Dispatched> {
+    pub(crate) fn dispatch_to_stream(
+        &mut self,
+        room: usize,
+        again: usize,
+        generation: u64,
+    ) -> Vec<Dispatched> {
         let failed = |place: &u64| self.entries[place].failures > 0;
         let fresh = self.ready.iter().filter(|place| !failed(place));
         let again = self.ready.iter().filter(|place| failed(place)).take(again);
@@ -204,7 +209,7 @@ impl Outbox {
 
     /// Records that the NATS client has accepted the event at `place` for sending on the connection
     /// `generation`.
-    pub fn accepted(&mut self, place: u64, generation: u64, at: Stamp) {
+    pub(crate) fn accepted(&mut self, place: u64, generation: u64, at: Stamp) {
         if self.is_in_flight(place, generation) {
             self.set_stage(place, Stage::InFlight { generation, accepted: Some(at) });
         }
@@ -212,7 +217,7 @@ impl Outbox {
 
     /// Requeues the event at `place`, because the NATS client did not accept it for sending on the connection
     /// `generation`.
-    pub fn not_accepted(&mut self, place: u64, generation: u64) {
+    pub(crate) fn not_accepted(&mut self, place: u64, generation: u64) {
         if self.is_in_flight(place, generation) {
             self.set_stage(place, Stage::Queued);
         }
@@ -220,7 +225,7 @@ impl Outbox {
 
     /// Marks events as delivered if the NATS client accepted them on the connection `generation` no later
     /// than `before`. Returns how many were marked.
-    pub fn confirm(&mut self, generation: u64, before: Stamp) -> usize {
+    pub(crate) fn confirm(&mut self, generation: u64, before: Stamp) -> usize {
         let arrived = |place: &u64| {
             matches!(self.entries[place].stage, Stage::InFlight { generation: of, accepted: Some(at) }
                 if of == generation && before.has_reached(at))
@@ -233,7 +238,7 @@ impl Outbox {
     }
 
     /// Marks the event at `place` as delivered, if it is in flight on the connection `generation`.
-    pub fn arrived(&mut self, place: u64, generation: u64) {
+    pub(crate) fn arrived(&mut self, place: u64, generation: u64) {
         if self.is_in_flight(place, generation) {
             self.arrive(place);
         }
@@ -252,7 +257,7 @@ impl Outbox {
 
     /// Handles a reconnect by requeuing the events that await a retry or were in flight on an earlier
     /// connection.
-    pub fn reconnected(&mut self, generation: u64) {
+    pub(crate) fn reconnected(&mut self, generation: u64) {
         let again = |(place, entry): (&u64, &Entry)| match entry.stage {
             Stage::InFlight { generation: of, .. } => (of != generation).then_some(*place),
             Stage::Parked { .. } => Some(*place),
@@ -264,7 +269,7 @@ impl Outbox {
     }
 
     /// Requeues all events in flight, because the server denied permission to publish them.
-    pub fn requeue_in_flight(&mut self) {
+    pub(crate) fn requeue_in_flight(&mut self) {
         for place in std::mem::take(&mut self.stages.in_flight) {
             self.set_stage(place, Stage::Queued);
         }
@@ -272,7 +277,7 @@ impl Outbox {
 
     /// Schedules a retry at `until` for an event that no stream acknowledged. If a stream `rejected` the
     /// event, a newer event of its incident replaces it.
-    pub fn park(&mut self, place: u64, until: Stamp, rejected: bool) {
+    pub(crate) fn park(&mut self, place: u64, until: Stamp, rejected: bool) {
         if rejected && self.superseded.contains(&place) {
             return self.drop_one(place, Loss::Superseded);
         }
@@ -284,25 +289,25 @@ impl Outbox {
     }
 
     /// Returns how many attempts to store the event at `place` in a JetStream stream have failed.
-    pub fn failures(&self, place: u64) -> u32 {
+    pub(crate) fn failures(&self, place: u64) -> u32 {
         self.entries.get(&place).map_or(0, |entry| entry.failures)
     }
 
     /// Drops an event that can never be published.
-    pub fn give_up(&mut self, place: u64, why: String) {
+    pub(crate) fn give_up(&mut self, place: u64, why: String) {
         if self.entries.contains_key(&place) {
             self.drop_one(place, Loss::Impossible(why));
         }
     }
 
     /// Whether the event at `place` was sent on the connection `generation` and is still unconfirmed.
-    pub fn is_in_flight(&self, place: u64, generation: u64) -> bool {
+    pub(crate) fn is_in_flight(&self, place: u64, generation: u64) -> bool {
         let stage = self.entries.get(&place).map(|entry| entry.stage);
         matches!(stage, Some(Stage::InFlight { generation: of, .. }) if of == generation)
     }
 
     /// Queues the events that are due to be published again, after a failure or for reconnecting subscribers.
-    pub fn wake(&mut self, now: Stamp) {
+    pub(crate) fn wake(&mut self, now: Stamp) {
         while let Some((due, place)) = self.stages.timers.first().copied()
             && due <= now.steady_ns()
         {
@@ -311,59 +316,61 @@ impl Outbox {
     }
 
     /// Returns the next time at which an event is due to be published again, if any.
-    pub fn next_due(&self, now: Stamp) -> Option<Stamp> {
+    pub(crate) fn next_due(&self, now: Stamp) -> Option<Stamp> {
         let (due, _) = self.stages.timers.first()?;
         let nanos = u64::try_from(due.saturating_sub(now.steady_ns())).unwrap_or(0);
         Some(now.plus(std::time::Duration::from_nanos(nanos)))
     }
 
     /// Returns the events, in order.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Outgoing> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Outgoing> {
         self.entries.values().map(|entry| &entry.outgoing)
     }
 
     /// Returns the ID and stage of each event, in order.
-    pub fn stages(&self) -> impl Iterator<Item = (&str, Stage)> {
+    #[cfg(test)]
+    pub(crate) fn stages(&self) -> impl Iterator<Item = (&str, Stage)> {
         self.entries.values().map(|entry| (entry.outgoing.event.id.as_str(), entry.stage))
     }
 
     /// Returns the number of undelivered events.
-    pub fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.entries.len() - self.stages.repeats.len()
     }
 
     /// Returns how many events are in flight.
-    pub fn in_flight(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.stages.in_flight.len()
     }
 
     /// Returns how many of the events in flight are retries of a failed JetStream publish.
-    pub fn in_flight_again(&self) -> usize {
+    pub(crate) fn in_flight_again(&self) -> usize {
         self.stages.in_flight.iter().filter(|place| self.entries[place].failures > 0).count()
     }
 
     /// Whether any event is waiting for [`Self::release`].
-    pub fn has_held(&self) -> bool {
+    pub(crate) fn has_held(&self) -> bool {
         !self.stages.held.is_empty()
     }
 
     /// Whether the outbox is empty.
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// Returns the number of confirmed deliveries since startup.
-    pub fn delivered(&self) -> u64 {
+    pub(crate) fn delivered(&self) -> u64 {
         self.delivered
     }
 
     /// Returns how many events were dropped.
-    pub fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         self.dropped
     }
 
     /// Returns the IDs of up to 16 events that were dropped since the last call, each with the reason.
-    pub fn take_losses(&mut self) -> Vec<(String, Loss)> {
+    pub(crate) fn take_losses(&mut self) -> Vec<(String, Loss)> {
         std::mem::take(&mut self.losses)
     }
 

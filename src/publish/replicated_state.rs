@@ -22,69 +22,69 @@ const WAITING_MAX: usize = 10_000;
 const SUBJECT_MAX: usize = 1_024;
 /// The upper limit for the term and the revision in a [`StateVersion`]. Normal operation never reaches it, so
 /// a higher value is invalid.
-pub const COUNT_MAX: u64 = 1 << 48;
+pub(crate) const COUNT_MAX: u64 = 1 << 48;
 /// The maximum length of a watcher's instance ID or name, in bytes.
-pub const NAME_MAX: usize = 128;
+pub(crate) const NAME_MAX: usize = 128;
 /// The maximum length of [`ReplicatedState::merged_versions`].
-pub const MERGED_VERSIONS_MAX: usize = 32;
+pub(crate) const MERGED_VERSIONS_MAX: usize = 32;
 
 /// Identifies one version of the [`ReplicatedState`], and the active watcher that wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct StateVersion {
+pub(crate) struct StateVersion {
     /// The term of the active watcher. Each new active watcher starts a higher one, as in Raft.
-    pub term: u64,
+    pub(crate) term: u64,
     /// How many times the active watcher has changed the replicated state during `term`.
-    pub revision: u64,
+    pub(crate) revision: u64,
     /// The instance ID of the active watcher that wrote this version.
-    pub writer: String,
+    pub(crate) writer: String,
 }
 
 impl StateVersion {
     /// Whether all values are within their limits, which leave room to increment the term and the revision.
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let named = (1..=NAME_MAX).contains(&self.writer.len());
         named && self.term < COUNT_MAX && self.revision < COUNT_MAX
     }
 
     /// Whether this version has the same writer and term as `other`, and at least the same revision.
-    pub fn includes(&self, other: &Self) -> bool {
+    pub(crate) fn includes(&self, other: &Self) -> bool {
         self.writer == other.writer && self.term == other.term && self.revision >= other.revision
     }
 }
 
 /// The open alerts and undelivered events, as they are saved and replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicatedState {
+pub(crate) struct ReplicatedState {
     /// All open alerts, and those resolved a short time ago.
-    pub alerts: Vec<SavedAlert>,
+    pub(crate) alerts: Vec<SavedAlert>,
     /// The undelivered events, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub waiting: Vec<SavedEvent>,
+    pub(crate) waiting: Vec<SavedEvent>,
     /// The ID of the system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub system: Option<String>,
+    pub(crate) system: Option<String>,
     /// The system's former IDs, each with the time it was last used, in nanoseconds since 1970.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub former_systems: BTreeMap<String, i64>,
+    pub(crate) former_systems: BTreeMap<String, i64>,
     /// The version of the state; absent in files from releases that had no versioning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<StateVersion>,
+    pub(crate) version: Option<StateVersion>,
     /// When a watcher without any state began this one, in nanoseconds since 1970. It is absent, and so sorts
     /// first, once the state has seen a quorum of servers restart, and in files of releases before 2.0.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub origin_ns: Option<i64>,
+    pub(crate) origin_ns: Option<i64>,
     /// For each earlier active watcher, the latest version that has been merged into this state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub merged_versions: Vec<StateVersion>,
+    pub(crate) merged_versions: Vec<StateVersion>,
     /// The server history: which servers the active watcher knows, and when each last responded. It is sent
     /// to other watchers but not saved to disk, because a restarted watcher rebuilds it by polling.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_leniently")]
-    pub history: Option<SavedHistory>,
+    pub(crate) history: Option<SavedHistory>,
 }
 
 /// An undelivered event, in the form in which it is saved and replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedEvent {
+pub(crate) struct SavedEvent {
     /// The event's subject, without the prefix.
     subject: String,
     event: Event,
@@ -92,18 +92,18 @@ pub struct SavedEvent {
 
 /// The alerts and events of a [`ReplicatedState`] that passed validation.
 #[derive(Clone, Debug, Default)]
-pub struct Restored {
+pub(crate) struct Restored {
     /// The open and recently resolved alerts.
-    pub alerts: Vec<Alert>,
+    pub(crate) alerts: Vec<Alert>,
     /// The events that are waiting for delivery.
-    pub waiting: Vec<Outgoing>,
+    pub(crate) waiting: Vec<Outgoing>,
     /// How many alerts and events were not valid.
-    pub refused: usize,
+    pub(crate) refused: usize,
 }
 
 impl ReplicatedState {
     /// Creates the state from an alert table and the waiting events.
-    pub fn new<'a>(
+    pub(crate) fn new<'a>(
         table: &AlertTable,
         waiting: impl DoubleEndedIterator<Item = &'a Outgoing>,
         prefix: &str,
@@ -115,7 +115,7 @@ impl ReplicatedState {
     }
 
     /// Validates the state, converts its times to this watcher's clock, and adds `prefix` to its subjects.
-    pub fn read(self, prefix: &str, now: Stamp) -> Restored {
+    pub(crate) fn read(self, prefix: &str, now: Stamp) -> Restored {
         let mut restored = Restored::default();
         for alert in self.alerts {
             match alert.restore(now) {
@@ -133,12 +133,12 @@ impl ReplicatedState {
     }
 
     /// Whether the state contains no alerts and no events.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.alerts.is_empty() && self.waiting.is_empty()
     }
 
     /// Whether the content equals that of another state, whatever their versions.
-    pub fn holds_the_same(&self, other: &Self) -> bool {
+    pub(crate) fn holds_the_same(&self, other: &Self) -> bool {
         self.alerts == other.alerts
             && self.waiting == other.waiting
             && self.system == other.system
@@ -146,18 +146,18 @@ impl ReplicatedState {
     }
 
     /// Whether `version` and `merged_versions` are within their limits.
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.merged_versions.len() <= MERGED_VERSIONS_MAX
             && self.version.iter().chain(&self.merged_versions).all(StateVersion::is_valid)
     }
 
     /// Whether this state already contains the changes up to `version`.
-    pub fn includes(&self, version: &StateVersion) -> bool {
+    pub(crate) fn includes(&self, version: &StateVersion) -> bool {
         self.version.iter().chain(&self.merged_versions).any(|known| known.includes(version))
     }
 
     /// Records that `version` has been merged into this state.
-    pub fn remember(&mut self, version: StateVersion) {
+    pub(crate) fn remember(&mut self, version: StateVersion) {
         self.merged_versions.retain(|known| !version.includes(known));
         self.merged_versions.push(version);
         let excess = self.merged_versions.len().saturating_sub(MERGED_VERSIONS_MAX);

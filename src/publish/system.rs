@@ -24,7 +24,7 @@ use crate::base::stamp::Stamp;
 use crate::observe::view::ClusterView;
 
 /// The maximum length of a system ID, in bytes.
-pub const SYSTEM_MAX: usize = 64;
+pub(crate) const SYSTEM_MAX: usize = 64;
 const GENERATED_ID_LEN: usize = 16;
 /// Without `--system`, heartbeats list alternative system IDs, each derived from one server's ID, for up to
 /// this many servers. If all state files are lost and the system ID changes, subscribers can still recognize
@@ -38,16 +38,16 @@ const FORMER_FOR: Duration = Duration::from_secs(3_600);
 
 /// The ID of a system: up to [`SYSTEM_MAX`] letters, digits, dots, hyphens and underscores.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SystemId(String);
+pub(crate) struct SystemId(String);
 
 /// The text is not a valid system ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected 1 to {SYSTEM_MAX} letters, digits, dots, hyphens and underscores")]
-pub struct NoSystemId;
+pub(crate) struct NoSystemId;
 
 impl SystemId {
     /// Parses a system ID that was given by the user or another watcher.
-    pub fn parse(text: &str) -> Result<Self, NoSystemId> {
+    pub(crate) fn parse(text: &str) -> Result<Self, NoSystemId> {
         let fits = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
         let valid = (1..=SYSTEM_MAX).contains(&text.len()) && text.bytes().all(fits);
         valid.then(|| Self(text.to_owned())).ok_or(NoSystemId)
@@ -57,7 +57,7 @@ impl SystemId {
     ///
     /// The system ID is a hash of the lowest server ID. So all watchers that see the same servers generate
     /// the same ID, and a watcher that restarts without saved state generates it again.
-    pub fn of_view(view: &ClusterView) -> Option<Self> {
+    pub(crate) fn of_view(view: &ClusterView) -> Option<Self> {
         if !view.epoch.informative || view.groups.is_empty() {
             return None;
         }
@@ -73,7 +73,7 @@ impl SystemId {
     }
 
     /// Returns the ID as text.
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }
@@ -94,7 +94,7 @@ pub(crate) fn looks_generated(id: &str) -> bool {
 
 /// What a watcher knows about the ID of its system.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KnownSystem {
+pub(crate) struct KnownSystem {
     id: Option<SystemId>,
     given: bool,
     /// A system ID from another watcher or the state file that conflicts with this watcher's `--system`.
@@ -107,12 +107,12 @@ pub struct KnownSystem {
 impl KnownSystem {
     /// Uses the system ID from `--system`, which takes precedence over any ID from the state file or another
     /// watcher.
-    pub fn given(id: SystemId) -> Self {
+    pub(crate) fn given(id: SystemId) -> Self {
         Self { id: Some(id), given: true, ..Self::default() }
     }
 
     /// Returns the system ID, once it is known.
-    pub fn id(&self) -> Option<&str> {
+    pub(crate) fn id(&self) -> Option<&str> {
         self.id.as_ref().map(SystemId::as_str)
     }
 
@@ -123,7 +123,7 @@ impl KnownSystem {
     }
 
     /// Records the system ID from the active watcher or from the state file.
-    pub fn learn(&mut self, id: &str, now: Stamp) -> Result<(), NoSystemId> {
+    pub(crate) fn learn(&mut self, id: &str, now: Stamp) -> Result<(), NoSystemId> {
         let id = SystemId::parse(id)?;
         if self.given {
             if self.id.as_ref() != Some(&id) && self.other.as_ref() != Some(&id) {
@@ -138,7 +138,7 @@ impl KnownSystem {
     }
 
     /// Records a former ID of the system, which was in use until `until_ns` (nanoseconds since 1970).
-    pub fn learn_former(&mut self, id: &str, until_ns: i64, now: Stamp) -> Result<(), NoSystemId> {
+    pub(crate) fn learn_former(&mut self, id: &str, until_ns: i64, now: Stamp) -> Result<(), NoSystemId> {
         let id = SystemId::parse(id)?;
         self.remember(Some(id), Stamp::at_wall(until_ns.min(now.wall_ns()), now));
         Ok(())
@@ -156,14 +156,14 @@ impl KnownSystem {
     }
 
     /// Returns the system's former IDs, each with the time it was last used, in nanoseconds since 1970.
-    pub fn former(&self) -> BTreeMap<String, i64> {
+    pub(crate) fn former(&self) -> BTreeMap<String, i64> {
         self.former.iter().map(|(id, until)| (id.to_string(), until.wall_ns())).collect()
     }
 
     /// Returns the system's other IDs: its recent former IDs, and the ID that a watcher without saved state
     /// would generate now. For an unnamed system, this includes the IDs that could be generated after some
     /// servers restart.
-    pub fn aliases(&self, view: &ClusterView) -> Vec<String> {
+    pub(crate) fn aliases(&self, view: &ClusterView) -> Vec<String> {
         let is_recent = |until: Stamp| view.epoch.closed.since(until) < FORMER_FOR;
         let former = self.former.iter().filter(|(_, until)| is_recent(**until)).map(|(id, _)| id);
         let mut aliases: BTreeSet<SystemId> = former.cloned().chain(SystemId::of_view(view)).collect();
@@ -176,13 +176,13 @@ impl KnownSystem {
 
     /// Returns a system ID from the state file or another watcher that conflicts with `--system`. Each
     /// conflict is returned only once.
-    pub fn take_other(&mut self) -> Option<SystemId> {
+    pub(crate) fn take_other(&mut self) -> Option<SystemId> {
         self.other.clone().filter(|_| std::mem::take(&mut self.unreported))
     }
 
     /// Generates the system ID from the servers in `view`, if no ID is known yet. Only the active watcher may
     /// do this; the others receive the ID from it.
-    pub fn see(&mut self, view: &ClusterView) {
+    pub(crate) fn see(&mut self, view: &ClusterView) {
         if self.id.is_none() {
             self.id = SystemId::of_view(view);
         }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 ///
 /// A file is replaced by renaming another file over it, which would also replace a device or a pipe. Anything
 /// other than a regular file, including a directory, is therefore rejected with a reason.
-pub fn file_at(path: &Path) -> Result<PathBuf, &'static str> {
+pub(crate) fn file_at(path: &Path) -> Result<PathBuf, &'static str> {
     if path.file_name().is_none() {
         return Err("the path has no file name");
     }
@@ -26,7 +26,7 @@ pub fn file_at(path: &Path) -> Result<PathBuf, &'static str> {
 ///
 /// The bytes are written to a temporary file in the same directory. That file is always newly created, so a
 /// symlink can't redirect the write.
-pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<File> {
+pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<File> {
     let mut builder = tempfile::Builder::new();
     let prefix = temporary_prefix(path);
     builder.prefix(&prefix).suffix(".new");
@@ -41,7 +41,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<File> {
 
 /// Removes temporary files left behind by a crash during [`replace`]. The caller must ensure that no other
 /// process is replacing the file at the same time.
-pub fn remove_leftovers(path: &Path) -> io::Result<()> {
+pub(crate) fn remove_leftovers(path: &Path) -> io::Result<()> {
     let prefix = temporary_prefix(path);
     for entry in std::fs::read_dir(parent_dir(path))? {
         let entry = entry?;
@@ -69,7 +69,7 @@ fn parent_dir(path: &Path) -> &Path {
 }
 
 /// Opens `path` with `options` only if it is a regular file. Doesn't follow a symlink or block on a pipe.
-pub fn open_regular(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+pub(crate) fn open_regular(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let other = || io::Error::other("it is not a regular file");
     // Opening a pipe for writing fails if it has no reader, which leaves no handle to inspect. To explain
     // such an error, look up the file type by path.
@@ -79,7 +79,7 @@ pub fn open_regular(path: &Path, options: &mut OpenOptions) -> io::Result<File> 
 }
 
 /// Opens `path` without following a symlink, because another user may have chosen the link's target.
-pub fn open_itself(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+pub(crate) fn open_itself(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     #[cfg(unix)]
     {
         use rustix::fs::OFlags;

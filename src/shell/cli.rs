@@ -9,10 +9,10 @@ mod listen;
 pub(super) mod values;
 mod variables;
 
-pub use delivery::DeliveryFlags;
-pub use forward::ForwardFlags;
-pub use limits::LimitFlags;
-pub use listen::{LineFormat, ListenFlags, StateWord};
+pub(crate) use delivery::DeliveryFlags;
+pub(crate) use forward::ForwardFlags;
+pub(crate) use limits::LimitFlags;
+pub(crate) use listen::{LineFormat, ListenFlags};
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -29,11 +29,11 @@ use crate::shell::http::HttpOptions;
 
 /// The version of this program, with the commit that it was built from, if that is known:
 /// `0.1.0 (0123456789)`.
-pub const VERSION: &str = env!("METAWATCH_VERSION");
+pub(crate) const VERSION: &str = env!("METAWATCH_VERSION");
 
 /// How much is logged, and in which colours.
 #[derive(Clone, Debug, Args)]
-pub struct OutputFlags {
+pub(crate) struct OutputFlags {
     /// Log more detail to stderr
     #[arg(
         global = true,
@@ -44,24 +44,24 @@ pub struct OutputFlags {
         conflicts_with = "quiet"
     )]
     #[arg(hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new())]
-    pub verbose: bool,
+    pub(crate) verbose: bool,
     /// Log only warnings and errors to stderr
     #[arg(global = true, long, short, env = "METAWATCH_QUIET", help_heading = "Output")]
     #[arg(hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new())]
-    pub quiet: bool,
+    pub(crate) quiet: bool,
     /// When to use colors; auto means on a terminal, unless NO_COLOR is set
     #[arg(global = true, long, env = "METAWATCH_COLOR", help_heading = "Output", value_name = "WHEN")]
     #[arg(value_enum, default_value_t = ColorWhen::Auto, hide_env_values = true)]
-    pub color: ColorWhen,
+    pub(crate) color: ColorWhen,
     /// Format of the log on stderr
     #[arg(global = true, long, env = "METAWATCH_LOG_FORMAT", help_heading = "Output", value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = LineFormat::Text, hide_env_values = true)]
-    pub log_format: LineFormat,
+    pub(crate) log_format: LineFormat,
 }
 
 /// When to use colours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum ColorWhen {
+pub(crate) enum ColorWhen {
     /// On a terminal, unless NO_COLOR is set.
     Auto,
     /// Always.
@@ -72,7 +72,7 @@ pub enum ColorWhen {
 
 /// Which evidence may call a peer offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum BasisWord {
+pub(crate) enum BasisWord {
     /// The meta leader marks the peer offline, two independent signals agree, or the peer is stuck.
     Observed,
     /// The meta leader marks the peer offline. Any other evidence is only a warning.
@@ -90,114 +90,114 @@ impl From<BasisWord> for Basis {
 
 /// What counts as offline.
 #[derive(Clone, Debug, Args)]
-pub struct RuleFlags {
+pub(crate) struct RuleFlags {
     /// Suspect a peer when the leader has not heard from it for this long, even if it still responds to metawatch
     #[arg(long, env = "METAWATCH_LOST_CONTACT", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "10s", value_parser = values::lost_contact)]
-    pub lost_contact: Duration,
+    pub(crate) lost_contact: Duration,
     /// Report a peer as offline when the leader has not heard from it for this long, and it is not responding
     /// to metawatch either. The default is shorter, because two signals agree.
     /// If you set only --lost-contact, this takes the same value
     #[arg(long, env = "METAWATCH_LOST_CONTACT_SILENT", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "4s", value_parser = values::lost_contact)]
-    pub lost_contact_silent: Duration,
+    pub(crate) lost_contact_silent: Duration,
     /// Which evidence is enough to report a peer as offline
     #[arg(long, env = "METAWATCH_BASIS", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "BASIS", value_enum, default_value_t = BasisWord::Observed)]
-    pub basis: BasisWord,
+    pub(crate) basis: BasisWord,
     /// Suggest removing a peer that has been offline for this long. metawatch never removes it
     #[arg(long, env = "METAWATCH_GHOST_AFTER", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "24h", value_parser = values::positive)]
-    pub ghost_after: Duration,
+    pub(crate) ghost_after: Duration,
     /// Which checks, and how much is too much.
     #[command(flatten)]
-    pub limits: LimitFlags,
+    pub(crate) limits: LimitFlags,
 }
 
 /// How alerts live, and under which subjects they are published.
 #[derive(Clone, Debug, Args)]
-pub struct LifeFlags {
+pub(crate) struct LifeFlags {
     /// Number of consecutive healthy polls that resolve an alert
     #[arg(long, env = "METAWATCH_RESOLVE_AFTER", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_name = "POLLS", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1000))]
-    pub resolve_after: u32,
+    pub(crate) resolve_after: u32,
     /// Reopen the same incident if an alert fires again within this time
     #[arg(long, env = "METAWATCH_FLAP_WINDOW", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
-    pub flap_window: Duration,
+    pub(crate) flap_window: Duration,
     /// How often a firing alert is repeated
     #[arg(long, env = "METAWATCH_REMIND", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_name = "DURATION", default_value = "15m", value_parser = values::remind)]
-    pub remind: Duration,
+    pub(crate) remind: Duration,
     /// Subject prefix for alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
-    pub prefix: String,
+    pub(crate) prefix: String,
 }
 
 /// The flags of `metawatch run`.
 #[derive(Clone, Debug, Args)]
-pub struct RunFlags {
+pub(crate) struct RunFlags {
     /// Poll interval; metawatch polls more often while it suspects a fault
     #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
     #[arg(default_value = "2s", value_parser = values::interval)]
-    pub interval: Duration,
+    pub(crate) interval: Duration,
     /// File that keeps open incidents across restarts; `none` keeps them in memory only [default: a file
     /// under $STATE_DIRECTORY, else $XDG_STATE_HOME, else ~/.local/state]
     #[arg(long, env = "METAWATCH_STATE", hide_env_values = true, value_name = "FILE|none")]
-    pub state: Option<PathBuf>,
+    pub(crate) state: Option<PathBuf>,
     /// Name of the NATS system, shown in alerts. Use the same name for all its watchers
     /// [default: a generated ID that the watchers share]
     #[arg(long, env = "METAWATCH_SYSTEM", hide_env_values = true, value_name = "NAME")]
     #[arg(value_parser = SystemId::parse)]
-    pub system: Option<SystemId>,
+    pub(crate) system: Option<SystemId>,
     /// Append every poll to this file, as a recording for `metawatch replay`
     #[arg(long, env = "METAWATCH_RECORD", hide_env_values = true, value_name = "FILE")]
-    pub record: Option<PathBuf>,
+    pub(crate) record: Option<PathBuf>,
     /// Serve a status page, /metrics, /healthz and /readyz on this port of localhost. To serve the metrics and
     /// probes to other hosts, add an address, such as 0.0.0.0:7778
     #[arg(long, env = "METAWATCH_LISTEN", hide_env_values = true, value_name = "[ADDRESS:]PORT")]
     #[arg(help_heading = "Status page", value_parser = access::listen_address)]
-    pub listen: Option<SocketAddr>,
+    pub(crate) listen: Option<SocketAddr>,
     /// Serve the status page, with the stream names of all accounts, to every host that can reach the --listen
     /// address, and let browsers open it under this host name or an IP address. Not needed for Prometheus
     #[arg(long, env = "METAWATCH_LISTEN_HOST", hide_env_values = true, value_name = "NAME")]
     #[arg(help_heading = "Status page", value_delimiter = ',', requires = "listen")]
     #[arg(value_parser = access::host_name)]
-    pub listen_host: Vec<String>,
+    pub(crate) listen_host: Vec<String>,
     /// What counts as offline, and what else is watched.
     #[command(flatten)]
-    pub rules: RuleFlags,
+    pub(crate) rules: RuleFlags,
     /// How alerts live.
     #[command(flatten)]
-    pub life: LifeFlags,
+    pub(crate) life: LifeFlags,
     /// Where alerts go.
     #[command(flatten)]
-    pub delivery: DeliveryFlags,
+    pub(crate) delivery: DeliveryFlags,
 }
 
 impl RunFlags {
     /// Returns where to serve the status page, if anywhere.
-    pub fn page(&self) -> Option<HttpOptions> {
+    pub(crate) fn page(&self) -> Option<HttpOptions> {
         self.listen.map(|listen| HttpOptions { listen, hosts: self.listen_host.clone() })
     }
 }
 
 /// The flags of `metawatch doctor`: those of `run`, which it looks at in their place.
 #[derive(Clone, Debug, Args)]
-pub struct DoctorFlags {
+pub(crate) struct DoctorFlags {
     /// How to print the findings
     #[arg(long, env = "METAWATCH_DOCTOR_FORMAT", hide_env_values = true, value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = DoctorFormat::Text)]
-    pub format: DoctorFormat,
+    pub(crate) format: DoctorFormat,
     /// What `run` would do.
     #[command(flatten)]
-    pub run: RunFlags,
+    pub(crate) run: RunFlags,
 }
 
 /// The formats of what was found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum DoctorFormat {
+pub(crate) enum DoctorFormat {
     /// One line for each finding, as soon as it is known.
     Text,
     /// One JSON object, at the end.
@@ -206,39 +206,39 @@ pub enum DoctorFormat {
 
 /// The flags of `metawatch check`.
 #[derive(Clone, Debug, Args)]
-pub struct CheckFlags {
+pub(crate) struct CheckFlags {
     /// Check this file (- is stdin) instead of querying the servers: a recording, an audit archive, /jsz, or the
     /// output of `nats server report jetstream` or `nats server request jetstream`
     #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
-    pub from: Option<PathBuf>,
+    pub(crate) from: Option<PathBuf>,
     /// Output format [default: text on a terminal, else nagios]
     #[arg(long, env = "METAWATCH_CHECK_FORMAT", hide_env_values = true, value_name = "FORMAT", value_enum)]
-    pub format: Option<CheckFormat>,
+    pub(crate) format: Option<CheckFormat>,
     /// Write the result to this file instead of stdout, atomically
     #[arg(long, env = "METAWATCH_OUTFILE", hide_env_values = true, value_name = "FILE")]
-    pub outfile: Option<PathBuf>,
+    pub(crate) outfile: Option<PathBuf>,
     /// What to show.
     #[command(flatten)]
-    pub selection: SelectionFlags,
+    pub(crate) selection: SelectionFlags,
     /// What counts as offline, and what else is watched.
     #[command(flatten)]
-    pub rules: RuleFlags,
+    pub(crate) rules: RuleFlags,
 }
 
 /// Which part of a large system is shown.
 #[derive(Clone, Debug, Args)]
-pub struct SelectionFlags {
+pub(crate) struct SelectionFlags {
     /// Limit the output and the status to the meta group of this domain (`default` if it has none); may be repeated
     #[arg(long = "group", value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    pub groups: Vec<String>,
+    pub(crate) groups: Vec<String>,
     /// Show only problems and unknown results
     #[arg(long)]
-    pub problems: bool,
+    pub(crate) problems: bool,
 }
 
 /// The formats of a verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum CheckFormat {
+pub(crate) enum CheckFormat {
     /// One line with performance data, followed by details, for Nagios, Icinga and Sensu.
     Nagios,
     /// One JSON object.
@@ -251,39 +251,39 @@ pub enum CheckFormat {
 
 /// The flags of `metawatch view`.
 #[derive(Clone, Debug, Args)]
-pub struct ViewFlags {
+pub(crate) struct ViewFlags {
     /// Show this file (- is stdin) instead of querying the servers: a recording, an audit archive, /jsz, or the
     /// output of `nats server report jetstream` or `nats server request jetstream`
     #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
-    pub from: Option<PathBuf>,
+    pub(crate) from: Option<PathBuf>,
     /// Show the result of the first poll immediately, even if it is not final
     #[arg(long, env = "METAWATCH_ONCE", hide_env_values = true)]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
-    pub once: bool,
+    pub(crate) once: bool,
     /// Keep polling, and redraw the screen after each poll. If stdout is not a terminal, print a line for each
     /// change
     #[arg(long, short, env = "METAWATCH_WATCH", hide_env_values = true, conflicts_with_all = ["from", "once"])]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
-    pub watch: bool,
+    pub(crate) watch: bool,
     /// Poll interval for --watch; metawatch polls more often while it suspects a fault
     #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
     #[arg(default_value = "2s", value_parser = values::interval)]
-    pub interval: Duration,
+    pub(crate) interval: Duration,
     /// How to print the view
     #[arg(long, env = "METAWATCH_VIEW_FORMAT", hide_env_values = true, value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = ViewFormat::Table)]
-    pub format: ViewFormat,
+    pub(crate) format: ViewFormat,
     /// What to show.
     #[command(flatten)]
-    pub selection: SelectionFlags,
+    pub(crate) selection: SelectionFlags,
     /// What counts as offline, and what else is watched.
     #[command(flatten)]
-    pub rules: RuleFlags,
+    pub(crate) rules: RuleFlags,
 }
 
 /// The formats of a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum ViewFormat {
+pub(crate) enum ViewFormat {
     /// A human-readable table.
     Table,
     /// One JSON object.
@@ -292,24 +292,24 @@ pub enum ViewFormat {
 
 /// The flags of `metawatch replay`.
 #[derive(Clone, Debug, Args)]
-pub struct ReplayFlags {
+pub(crate) struct ReplayFlags {
     /// A recording, or saved JSZ replies; - is stdin
     #[arg(value_name = "FILE|-")]
-    pub file: PathBuf,
+    pub(crate) file: PathBuf,
     /// How to print events
     #[arg(long, env = "METAWATCH_REPLAY_FORMAT", hide_env_values = true, value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = LineFormat::Json)]
-    pub format: LineFormat,
+    pub(crate) format: LineFormat,
     /// Poll interval [default: from the recording, else the median of its first polls]
     #[arg(long, env = "METAWATCH_REPLAY_INTERVAL", hide_env_values = true, value_name = "DURATION")]
     #[arg(value_parser = values::interval)]
-    pub interval: Option<Duration>,
+    pub(crate) interval: Option<Duration>,
     /// What counts as offline, and what else is watched.
     #[command(flatten)]
-    pub rules: RuleFlags,
+    pub(crate) rules: RuleFlags,
     /// How alerts live.
     #[command(flatten)]
-    pub life: LifeFlags,
+    pub(crate) life: LifeFlags,
 }
 
 /// The commands that connect to no server. Their help does not show the connection flags.
@@ -346,11 +346,11 @@ pub(crate) fn with_connection(mut command: clap::Command) -> clap::Command {
 
 /// A command line that won't be run, because it is invalid or requests help.
 #[derive(Debug)]
-pub struct Refused {
+pub(crate) struct Refused {
     /// The help text or the usage error.
-    pub error: Box<clap::Error>,
+    pub(crate) error: Box<clap::Error>,
     /// The exit code.
-    pub code: u8,
+    pub(crate) code: u8,
 }
 
 /// Parses the command line `words`. The `rules` callback extracts the threshold flags from the parsed value,

@@ -15,7 +15,7 @@ const SLEEP_MIN_MS: u64 = 100;
 /// suspended time is added. Otherwise, a watcher would wake up and still act as the active watcher, although
 /// its lease on that role has long expired.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock {
+pub(crate) struct Clock {
     start: Instant,
     /// The host's total suspended time when this clock was created, in milliseconds.
     slept_before: i64,
@@ -25,7 +25,7 @@ pub struct Clock {
 
 impl Clock {
     /// Creates a clock whose monotonic time starts now.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { start: read().0, slept_before: slept_since_boot(), wall_at_start: None }
     }
 
@@ -36,7 +36,7 @@ impl Clock {
     }
 
     /// Returns the current time.
-    pub fn now(&self) -> Stamp {
+    pub(crate) fn now(&self) -> Stamp {
         let (steady, wall) = read();
         let steady_ns = nanos(steady.duration_since(self.start) + self.slept());
         let read_ns = || nanos(wall.duration_since(UNIX_EPOCH).unwrap_or_default());
@@ -48,7 +48,7 @@ impl Clock {
 
     /// Converts `stamp` to an `Instant` for timers. A stamp before the start of this clock is clamped to the
     /// start.
-    pub fn instant(&self, stamp: Stamp) -> Instant {
+    pub(crate) fn instant(&self, stamp: Stamp) -> Instant {
         let since_start = Duration::from_nanos(u64::try_from(stamp.steady_ns()).unwrap_or(0));
         self.start + since_start.saturating_sub(self.slept())
     }

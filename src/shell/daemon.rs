@@ -55,23 +55,23 @@ const REPORTS_MAX: usize = 1_024;
 
 /// The options of `metawatch run`.
 #[derive(Clone, Debug)]
-pub struct RunOptions {
+pub(crate) struct RunOptions {
     /// The checks, the alert settings, and the identity of this watcher.
-    pub settings: Settings,
+    pub(crate) settings: Settings,
     /// The name of the watched system, if one is configured.
-    pub system: Option<SystemId>,
+    pub(crate) system: Option<SystemId>,
     /// Where open incidents are saved, so that they survive a restart.
-    pub state: StateLocation,
+    pub(crate) state: StateLocation,
     /// The connection that alerts and heartbeats are published on; `None` for the polling connection.
-    pub alerts: Option<ConnectConfig>,
+    pub(crate) alerts: Option<ConnectConfig>,
     /// When an alert counts as delivered.
-    pub mode: Mode,
+    pub(crate) mode: Mode,
     /// The file that every epoch is recorded to.
-    pub record: Option<PathBuf>,
+    pub(crate) record: Option<PathBuf>,
     /// The status page's listen address and allowed host names.
-    pub page: Option<HttpOptions>,
+    pub(crate) page: Option<HttpOptions>,
     /// The service manager to notify of progress, if there is one.
-    pub notify: Option<NotifyOptions>,
+    pub(crate) notify: Option<NotifyOptions>,
 }
 
 /// The full configuration of a watcher. New settings go here, because adding a field to the public
@@ -102,7 +102,7 @@ pub(crate) async fn watch(
     let mut page = StatusPage::start(page)?;
     let RunConfig { rotation, planned_grace, retired, has_new_addresses, .. } = run;
     let interval = settings.rules.interval;
-    let mut recorder = record.map(|path| Recorder::rotating(&path, interval, rotation)).transpose()?;
+    let mut recorder = record.map(|path| Recorder::open(&path, interval, rotation)).transpose()?;
     let answers = recorder.as_mut().map(|recorder| recorder.reply_log(clock));
     let (state, held) = StateFile::open(&state)?.unzip();
     let state_path = state.as_ref().map(|state| state.path().to_owned());

@@ -2,9 +2,9 @@
 //!
 //! The tests use [`binary`] and [`process`], too.
 
-pub mod binary;
+pub(crate) mod binary;
 mod cluster;
-pub mod process;
+pub(crate) mod process;
 mod streams;
 
 use std::io;
@@ -40,7 +40,7 @@ const WIDTH: usize = 80;
 /// # Errors
 ///
 /// Fails if there is no nats-server, if one does not start, or if nothing is received for 90 s.
-pub async fn show(keep: bool, out: &mut Out) -> Result<(), Failure> {
+pub(crate) async fn show(keep: bool, out: &mut Out) -> Result<(), Failure> {
     let style = out.style();
     let mut demo = Demo::start(out).await?;
     demo.stop_and_start(style).await?;

@@ -10,7 +10,7 @@ use crate::present::report::selection::UnknownGroup;
 /// `Display` gives a lowercase fragment to follow `error: `; [`hint`](Self::hint) says what to do next.
 /// Neither ever contains a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub(crate) struct Failure {
     kind: FailureKind,
     message: String,
     hint: String,
@@ -20,7 +20,7 @@ pub struct Failure {
 
 /// The kinds of failure. Tests and exit codes depend on these, never on the text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FailureKind {
+pub(crate) enum FailureKind {
     /// The configuration cannot be used: a flag, a variable, a context file, a credentials file.
     Config,
     /// No server could be reached.
@@ -46,7 +46,7 @@ pub enum FailureKind {
 impl Failure {
     /// Creates a failure. `message` is a lowercase fragment without a final period; `hint` says what to do
     /// next.
-    pub fn new(kind: FailureKind, message: impl Into<String>, hint: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: FailureKind, message: impl Into<String>, hint: impl Into<String>) -> Self {
         Self { kind, message: message.into(), hint: hint.into(), rejection: None }
     }
 
@@ -55,12 +55,12 @@ impl Failure {
     }
 
     /// Returns the kind of the failure.
-    pub fn kind(&self) -> FailureKind {
+    pub(crate) fn kind(&self) -> FailureKind {
         self.kind
     }
 
     /// Returns advice on how to fix the failure.
-    pub fn hint(&self) -> &str {
+    pub(crate) fn hint(&self) -> &str {
         &self.hint
     }
 }

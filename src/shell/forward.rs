@@ -44,23 +44,23 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Where alerts are posted to, and how.
 #[derive(Clone, Debug)]
-pub struct ForwardOptions {
+pub(crate) struct ForwardOptions {
     /// The subject prefix under which the watchers publish alerts and heartbeats.
-    pub prefix: String,
+    pub(crate) prefix: String,
     /// Which alerts are forwarded.
-    pub rules: ForwardRules,
+    pub(crate) rules: ForwardRules,
     /// Alertmanager URLs, or references to them such as `env://NAME`.
-    pub alertmanagers: Vec<Secret>,
+    pub(crate) alertmanagers: Vec<Secret>,
     /// Webhook URLs, or references to them such as `env://NAME`.
-    pub webhooks: Vec<Secret>,
+    pub(crate) webhooks: Vec<Secret>,
     /// Headers for Alertmanagers, as `Name: value`.
-    pub alertmanager_headers: Vec<Secret>,
+    pub(crate) alertmanager_headers: Vec<Secret>,
     /// Headers for webhooks.
-    pub webhook_headers: Vec<Secret>,
+    pub(crate) webhook_headers: Vec<Secret>,
     /// A file with CA certificates to trust in addition to the public ones.
-    pub tls_ca: Option<PathBuf>,
+    pub(crate) tls_ca: Option<PathBuf>,
     /// Where undelivered alerts are saved; `None` for the default place.
-    pub state: Option<StateLocation>,
+    pub(crate) state: Option<StateLocation>,
 }
 
 #[derive(Clone, Debug)]

@@ -48,17 +48,17 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
 /// The address to listen on, and the names of this host.
 #[derive(Clone, Debug)]
-pub struct HttpOptions {
+pub(crate) struct HttpOptions {
     /// The address to listen on.
-    pub listen: SocketAddr,
+    pub(crate) listen: SocketAddr,
     /// The names of this host that a browser may use, besides its IP addresses. If there are none, other hosts
     /// get only the metrics and the probes.
-    pub hosts: Vec<String>,
+    pub(crate) hosts: Vec<String>,
 }
 
 /// A running server. Dropping it stops the server.
 #[derive(Debug)]
-pub struct HttpServer {
+pub(crate) struct HttpServer {
     address: SocketAddr,
     snapshots: Option<watch::Sender<Arc<StatusSnapshot>>>,
     vitals: watch::Sender<Option<(Stamp, Vitals)>>,
@@ -72,7 +72,7 @@ impl HttpServer {
     /// # Errors
     ///
     /// If the port is in use or privileged, or the address doesn't belong to this host.
-    pub fn start(options: HttpOptions) -> Result<Self, Failure> {
+    pub(crate) fn start(options: HttpOptions) -> Result<Self, Failure> {
         let HttpOptions { listen, hosts } = options;
         let failed = |error: std::io::Error| cannot_listen(listen, &error);
         let listener = TcpListener::bind(listen).map_err(failed)?;
@@ -104,12 +104,12 @@ impl HttpServer {
     }
 
     /// Returns the address that the server is listening on.
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// Replaces the status and the metrics that the server returns.
-    pub fn publish(&self, status: Option<SystemStatus>, numbers: Option<Numbers>) {
+    pub(crate) fn publish(&self, status: Option<SystemStatus>, numbers: Option<Numbers>) {
         self.serve(StatusDocument { status, numbers, ..StatusDocument::default() });
     }
 
@@ -121,7 +121,7 @@ impl HttpServer {
 
     /// Records the watcher's current health for `/healthz` and `/readyz`. Both fail if this isn't called for
     /// too long.
-    pub fn beat(&self, vitals: Vitals) {
+    pub(crate) fn beat(&self, vitals: Vitals) {
         self.vitals.send_replace(Some((self.clock.now(), vitals)));
     }
 }

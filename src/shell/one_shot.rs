@@ -37,7 +37,7 @@ const PING_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const ROUNDS_MAX: usize = 2;
 
 /// How long to keep polling.
-pub enum ObserveUntil<'a> {
+pub(crate) enum ObserveUntil<'a> {
     /// Poll the servers once.
     Once,
     /// Until every verdict is final, which is immediately for a healthy system. Otherwise, polling lasts
@@ -52,13 +52,13 @@ pub enum ObserveUntil<'a> {
 
 /// The result of polling the cluster.
 #[derive(Clone, Debug)]
-pub struct Observation {
+pub(crate) struct Observation {
     /// The result of the last successful epoch.
-    pub step: Step,
+    pub(crate) step: Step,
     /// The resulting alerts, including the diagnoses from follow-up requests.
-    pub alerts: AlertTable,
+    pub(crate) alerts: AlertTable,
     /// The number of epochs that were evaluated.
-    pub epochs: u32,
+    pub(crate) epochs: u32,
 }
 
 /// An observation, with the pipeline and connection that a command needs for further requests.

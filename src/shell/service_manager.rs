@@ -22,17 +22,17 @@ const FAILURE_SHOWN_MAX: usize = 300;
 
 /// How to reach the service manager, from the environment of the process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NotifyOptions {
+pub(crate) struct NotifyOptions {
     /// The path of a socket, or `@` and its abstract name (`$NOTIFY_SOCKET`).
-    pub socket: String,
+    pub(crate) socket: String,
     /// The watchdog timeout (`$WATCHDOG_USEC`), after which the service manager considers a silent process
     /// dead; `None` if the watchdog is disabled.
-    pub watchdog: Option<Duration>,
+    pub(crate) watchdog: Option<Duration>,
 }
 
 impl NotifyOptions {
     /// Reads the options from the environment. Returns `None` if `$NOTIFY_SOCKET` isn't set.
-    pub fn of(env: &Env) -> Option<Self> {
+    pub(crate) fn of(env: &Env) -> Option<Self> {
         let socket = env.variable("NOTIFY_SOCKET")?.to_owned();
         let own = std::process::id().to_string();
         let is_ours = env.variable("WATCHDOG_PID").is_none_or(|pid| pid == own);
@@ -45,7 +45,7 @@ impl NotifyOptions {
 /// Whether stderr goes to the systemd journal, which timestamps each line itself. `$JOURNAL_STREAM` is
 /// inherited even if stderr is redirected, so its device and inode must match those of stderr
 /// (`systemd.exec(5)`).
-pub fn is_journal(env: &Env) -> bool {
+pub(crate) fn is_journal(env: &Env) -> bool {
     #[cfg(unix)]
     {
         let named = env.variable("JOURNAL_STREAM").and_then(|text| text.split_once(':'));

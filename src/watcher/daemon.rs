@@ -44,16 +44,18 @@ use crate::watcher::election::{PeerMessage, Role, WatcherIdentity};
 pub(crate) use aux_state::AuxStateContents;
 use aux_state::AuxStateWrites;
 use coordinator::Coordinator;
-pub use dispatch::{Dispatcher, Mode};
-pub use effect::{AlertLink, DeliveryReport, EpochEnd, Level, Line, LinkNews, Order, Published, Stored};
+pub(crate) use dispatch::{Dispatcher, Mode};
+pub(crate) use effect::{
+    AlertLink, DeliveryReport, EpochEnd, Level, Line, LinkNews, Order, Published, Stored,
+};
 pub(crate) use effect::{Effect, Wake};
 use listing::ListedSummaries;
 use loss_counters::LossCounters;
-pub use loss_counters::LossKind;
+pub(crate) use loss_counters::LossKind;
 use persistence::Persistence;
 use runs::KeptRuns;
 use status::StatusHistory;
-pub use supervision::{Progress, Supervision};
+pub(crate) use supervision::{Progress, Supervision};
 
 /// The minimum time between two polls, when a server's shutdown or leader announcement triggers an early
 /// poll.
@@ -77,22 +79,22 @@ const LAST_EVENTS_MAX: Duration = Duration::from_secs(1);
 
 /// The settings of a daemon, fixed at its start.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// The checks, the alert rules, and the identity of this watcher.
-    pub settings: Settings,
+    pub(crate) settings: Settings,
     /// The ID of the monitored system, if it was configured.
-    pub system: Option<SystemId>,
+    pub(crate) system: Option<SystemId>,
     /// The delivery mode: core NATS or JetStream.
-    pub mode: Mode,
+    pub(crate) mode: Mode,
     /// Whether alerts are published on the NATS connection that polls the servers, rather than on a separate
     /// one.
-    pub shared: bool,
+    pub(crate) shared: bool,
     /// How long an epoch may take.
-    pub timeout: Duration,
+    pub(crate) timeout: Duration,
     /// Whether there is a state file.
-    pub persistent: bool,
+    pub(crate) persistent: bool,
     /// The polling connection's `max_payload`, in bytes, which limits messages to other watchers.
-    pub peer_limit: usize,
+    pub(crate) peer_limit: usize,
 }
 
 /// All settings of a daemon. Add new settings here, because a new field in [`Options`] would break the public
@@ -122,7 +124,7 @@ enum Phase {
 
 /// The state machine of one watcher.
 #[derive(Clone, Debug)]
-pub struct Daemon {
+pub(crate) struct Daemon {
     pipeline: Pipeline,
     coordinator: Coordinator,
     dispatcher: Dispatcher,
@@ -241,47 +243,49 @@ impl Daemon {
     }
 
     /// The pipeline, with the current alerts and the settings.
-    pub fn pipeline(&self) -> &Pipeline {
+    pub(crate) fn pipeline(&self) -> &Pipeline {
         &self.pipeline
     }
 
     /// The events that wait for delivery.
-    pub fn outbox(&self) -> &Outbox {
+    pub(crate) fn outbox(&self) -> &Outbox {
         &self.dispatcher.outbox
     }
 
     /// The role of this watcher among the others.
-    pub fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> Role {
         self.coordinator.role()
     }
 
     /// Whether this watcher may publish: it is the active one and has not announced its shutdown.
-    pub fn is_active(&self, now: Stamp) -> bool {
+    pub(crate) fn is_active(&self, now: Stamp) -> bool {
         self.coordinator.is_active(now) && !self.farewell_sent
     }
 
     /// Whether this watcher responds to NATS service requests. Only watchers that poll the servers do.
-    pub fn answers_requests(&self, now: Stamp) -> bool {
+    pub(crate) fn answers_requests(&self, now: Stamp) -> bool {
         self.coordinator.collects(now)
     }
 
     /// The version of the replicated state that this watcher holds.
-    pub fn version(&self) -> Option<&StateVersion> {
+    #[cfg(test)]
+    pub(crate) fn version(&self) -> Option<&StateVersion> {
         self.coordinator.version()
     }
 
     /// The result of the last epoch.
-    pub fn last(&self) -> Option<&Step> {
+    pub(crate) fn last(&self) -> Option<&Step> {
         self.last.as_deref()
     }
 
     /// The number of the last epoch.
-    pub fn epochs(&self) -> u64 {
+    pub(crate) fn epochs(&self) -> u64 {
         self.number
     }
 
     /// The state that the state file should hold.
-    pub fn kept(&self) -> &ReplicatedState {
+    #[cfg(test)]
+    pub(crate) fn kept(&self) -> &ReplicatedState {
         self.coordinator.to_be_saved()
     }
 
@@ -298,7 +302,7 @@ impl Daemon {
     }
 
     /// When to call the daemon again if nothing else happens.
-    pub fn next_wake(&self, now: Stamp) -> Stamp {
+    pub(crate) fn next_wake(&self, now: Stamp) -> Stamp {
         let phase = match self.phase {
             Phase::Gathering(opened, reply_timeout) => opened.plus(reply_timeout).plus(STUCK_AFTER),
             Phase::Idle(due) => due,

@@ -71,16 +71,16 @@ use crate::base::stamp::Stamp;
 use crate::observe::view::{HistoryTimes, SavedHistory};
 use crate::publish::replicated_state::{NAME_MAX, ReplicatedState, StateVersion};
 pub(crate) use aux_state::{AUX_STATE_BYTES_MAX, AuxState, AuxStates};
-pub use chunk::{Chunk, TooLarge};
+pub(crate) use chunk::{Chunk, TooLarge};
 use claims::Claims;
 use competing::CompetingWatchers;
-pub use message::{Audience, MESSAGE_VERSION, PeerMessage, StateRequest};
+pub(crate) use message::{Audience, MESSAGE_VERSION, PeerMessage};
 use other_watchers::OtherWatchers;
 use replication::Replication;
 use timing::{ISOLATED_UNITS, SeededRng, Timing};
 
 /// How many other watchers the active watcher chooses as standbys.
-pub const STANDBYS: usize = 2;
+pub(crate) const STANDBYS: usize = 2;
 /// The maximum number of other candidates that are tracked.
 const CANDIDATES_MAX: usize = 16;
 /// After this many lease units (0.5 to 2 s each) without an active watcher, a candidate stops yielding to
@@ -96,7 +96,7 @@ const HISTORY_INTERVALS: u32 = 3;
 /// The role of a watcher among the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Role {
+pub(crate) enum Role {
     /// The watcher is listening to find out whether another is active.
     Joining,
     /// The watcher follows the active one without polling, and takes over only if the standbys fail too.
@@ -111,7 +111,7 @@ pub enum Role {
 
 /// What to do with our alerts and undelivered events after a message from another watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StateUpdate {
+pub(crate) enum StateUpdate {
     /// Leave our state unchanged.
     Nothing,
     /// Replace our state with this one.
@@ -123,7 +123,7 @@ pub enum StateUpdate {
 
 /// An election event that should be logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub(crate) enum Notice {
     /// The watcher with this name claims to be active but sends no heartbeats. We no longer accept it as the
     /// active watcher.
     WithoutHeartbeats(String),
@@ -134,20 +134,20 @@ pub enum Notice {
 
 /// The identity of this watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WatcherIdentity {
+pub(crate) struct WatcherIdentity {
     /// The ID of the watcher's process, which changes at every restart.
-    pub instance: String,
+    pub(crate) instance: String,
     /// The name of the watcher.
-    pub name: String,
+    pub(crate) name: String,
     /// When the watcher started, in nanoseconds since 1970.
-    pub started_ns: i64,
+    pub(crate) started_ns: i64,
     /// The seed for randomized delays, which differs for each watcher.
-    pub seed: u64,
+    pub(crate) seed: u64,
 }
 
 impl WatcherIdentity {
     /// Creates an identity. The random seed is a hash of the instance ID, which makes elections reproducible.
-    pub fn new(instance: String, name: String, started_ns: i64) -> Self {
+    pub(crate) fn new(instance: String, name: String, started_ns: i64) -> Self {
         let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         let seed = instance.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
         // Shorten the name, because every watcher, including this one, rejects messages with a longer name.
@@ -157,7 +157,7 @@ impl WatcherIdentity {
 
 /// One watcher's election state machine.
 #[derive(Clone, Debug)]
-pub struct Election {
+pub(crate) struct Election {
     me: WatcherIdentity,
     interval: Duration,
     timing: Timing,
@@ -212,7 +212,12 @@ pub struct Election {
 
 impl Election {
     /// Creates a watcher that knows of no others yet and continues from its saved state.
-    pub fn new(me: WatcherIdentity, interval: Duration, restored: ReplicatedState, now: Stamp) -> Self {
+    pub(crate) fn new(
+        me: WatcherIdentity,
+        interval: Duration,
+        restored: ReplicatedState,
+        now: Stamp,
+    ) -> Self {
         let replication = Replication::restored(restored, &me.instance);
         let term = replication.version().map_or(0, |version| version.term);
         Self {
@@ -252,13 +257,13 @@ impl Election {
     }
 
     /// How often the active watcher sends an election message to the others.
-    pub fn pace(&self) -> Duration {
+    pub(crate) fn pace(&self) -> Duration {
         self.timing.pace()
     }
 
     /// Records whether this watcher is fit to be active: it can save its state, and no server has rejected
     /// its alerts recently. An unfit watcher resigns if a standby is fit.
-    pub fn set_fit(&mut self, fit: bool) {
+    pub(crate) fn set_fit(&mut self, fit: bool) {
         self.fit = fit;
     }
 
@@ -271,18 +276,18 @@ impl Election {
     }
 
     /// Records whether the server denies us permission for the watchers' subjects.
-    pub fn set_denied(&mut self, denied: bool) {
+    pub(crate) fn set_denied(&mut self, denied: bool) {
         self.denied = denied;
     }
 
     /// Records that we can't receive heartbeats. Until a heartbeat arrives, we trust a watcher's claim to be
     /// active without requiring its heartbeats.
-    pub fn set_heartbeats_denied(&mut self) {
+    pub(crate) fn set_heartbeats_denied(&mut self) {
         self.claims.expect_no_heartbeats();
     }
 
     /// Handles a reconnect, during which messages may have been missed.
-    pub fn reconnected(&mut self, now: Stamp) {
+    pub(crate) fn reconnected(&mut self, now: Stamp) {
         if matches!(self.role, Role::Standby | Role::Reserve) {
             // Reset `seeing_since` too, so that the polls have time to notice if the new connection fails at
             // once. Otherwise we would seem connected but unable to reach other watchers (`is_isolated`), and
@@ -295,7 +300,7 @@ impl Election {
     /// Whether this watcher has no way to discover other watchers. Either it has no permission for their
     /// subjects, or its messages aren't echoed although it sees the servers and follows no active watcher. An
     /// isolated watcher publishes anyway, because duplicate alerts are better than none.
-    pub fn is_isolated(&self, now: Stamp) -> bool {
+    pub(crate) fn is_isolated(&self, now: Stamp) -> bool {
         // A lost connection also stops the echoes of our messages, so wait for the two polls that it takes to
         // detect one.
         let limit = (self.timing.unit * ISOLATED_UNITS).max(self.interval * 2 + self.timing.unit);
@@ -305,18 +310,19 @@ impl Election {
     }
 
     /// The role as of the last [`Self::tick`].
-    pub fn role(&self) -> Role {
+    #[cfg(test)]
+    pub(crate) fn role(&self) -> Role {
         self.role
     }
 
     /// Whether this watcher may publish now.
-    pub fn is_active(&self, now: Stamp) -> bool {
+    pub(crate) fn is_active(&self, now: Stamp) -> bool {
         self.role == Role::Active && (self.is_leased(now) || self.is_isolated(now))
     }
 
     /// Whether this watcher polls the servers. The active watcher, standbys and candidates do, and so does a
     /// joining watcher once it has listened and found no active one.
-    pub fn collects(&self, now: Stamp) -> bool {
+    pub(crate) fn collects(&self, now: Stamp) -> bool {
         match self.role {
             Role::Standby | Role::Candidate | Role::Active => true,
             Role::Reserve => false,
@@ -330,12 +336,12 @@ impl Election {
 
     /// Whether this watcher subscribes to the subjects of all others, or only to the broadcast subject and
     /// its own.
-    pub fn subscribes_to_all(&self) -> bool {
+    pub(crate) fn subscribes_to_all(&self) -> bool {
         matches!(self.role, Role::Standby | Role::Candidate | Role::Active)
     }
 
     /// Returns the name of the active watcher, which may be our own, or `None` if there is none.
-    pub fn active_name(&self, now: Stamp) -> Option<&str> {
+    pub(crate) fn active_name(&self, now: Stamp) -> Option<&str> {
         if self.role == Role::Active {
             return Some(&self.me.name);
         }
@@ -357,34 +363,35 @@ impl Election {
 
     /// The approximate number of watchers, including this one. A reserve that has died is still counted for a
     /// while, because reserves rarely send messages.
-    pub fn watchers(&self) -> u64 {
+    pub(crate) fn watchers(&self) -> u64 {
         if self.subscribes_to_all() { self.others.len() as u64 + 1 } else { self.watchers }
     }
 
     /// How many messages from watchers were rejected because they were invalid or exceeded a limit.
-    pub fn refused(&self) -> u64 {
+    pub(crate) fn refused(&self) -> u64 {
         self.refused
     }
 
     /// Returns and clears the election events that should be logged.
-    pub fn take_notices(&mut self) -> Vec<Notice> {
+    pub(crate) fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.notices)
     }
 
     /// Takes the replicated states that diverged from ours, for example in a partition, and that no active
     /// watcher has merged yet. The caller must merge their alerts on becoming active.
-    pub fn take_unmerged(&mut self) -> Vec<ReplicatedState> {
+    pub(crate) fn take_unmerged(&mut self) -> Vec<ReplicatedState> {
         std::mem::take(&mut self.to_merge)
     }
 
     /// The version of the replicated state that this watcher holds.
-    pub fn version(&self) -> Option<&StateVersion> {
+    #[cfg(test)]
+    pub(crate) fn version(&self) -> Option<&StateVersion> {
         self.replication.version()
     }
 
     /// Stores the current alerts and undelivered events. Returns true if they have changed; then they must be
     /// saved and replicated before anything is published.
-    pub fn keep(&mut self, state: ReplicatedState, now: Stamp) -> bool {
+    pub(crate) fn keep(&mut self, state: ReplicatedState, now: Stamp) -> bool {
         let cooldown = self.interval * HISTORY_INTERVALS;
         self.replication.keep(state, self.role == Role::Active, cooldown, now)
     }
@@ -403,12 +410,12 @@ impl Election {
 
     /// Takes the server history (which servers exist, and when each last responded) received from the active
     /// watcher, for use when this watcher starts polling.
-    pub fn take_inherited(&mut self, now: Stamp) -> Option<(SavedHistory, HistoryTimes)> {
+    pub(crate) fn take_inherited(&mut self, now: Stamp) -> Option<(SavedHistory, HistoryTimes)> {
         self.replication.take_inherited(now)
     }
 
     /// The state to write to the state file.
-    pub fn to_be_saved(&self) -> &ReplicatedState {
+    pub(crate) fn to_be_saved(&self) -> &ReplicatedState {
         self.replication.to_be_saved()
     }
 
@@ -428,7 +435,7 @@ impl Election {
     }
 
     /// Decides the role again. `sees_servers`: whether we see the servers and have a connection for alerts.
-    pub fn tick(&mut self, sees_servers: bool, now: Stamp) -> Role {
+    pub(crate) fn tick(&mut self, sees_servers: bool, now: Stamp) -> Role {
         let stalled = self.ticked.is_some_and(|at| now.since(self.next_tick(at)) > self.timing.unit);
         self.ticked = Some(now);
         self.sees_servers = sees_servers;

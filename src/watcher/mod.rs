@@ -2,5 +2,5 @@
 //!
 //! `daemon` decides when to poll, publish and save. `election` decides which of several watchers is active.
 
-pub mod daemon;
-pub mod election;
+pub(crate) mod daemon;
+pub(crate) mod election;

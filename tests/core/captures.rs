@@ -82,7 +82,9 @@ fn describe_peer(peer: &Value) -> String {
 
 fn describe_step(step: &Step) -> String {
     let monitor = &step.heartbeat.monitor;
-    let view = serde_json::to_value(Snapshot::new(&step.view, &step.findings, monitor)).expect("a view");
+    let (groups, alerts) = (step.view.groups.iter(), Default::default());
+    let snapshot = Snapshot::of_groups(groups, &step.view, &step.findings, &alerts, monitor, |it| it.verdict);
+    let view = serde_json::to_value(snapshot).expect("a view");
     let mut text = String::new();
     for group in view["groups"].as_array().expect("groups") {
         let complete = match (&group["leader"], &group["complete"]) {

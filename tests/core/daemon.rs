@@ -548,7 +548,7 @@ fn reserve_watcher_serves_no_stale_status() {
     let shows = |harness: &Harness| {
         let now = stamp(harness.now);
         let numbers = harness.daemon.numbers(0, now);
-        (harness.daemon.status("", Limits::PAGE, now).is_some(), numbers.seen.is_some())
+        (harness.daemon.current(now).is_some(), numbers.seen.is_some())
     };
     assert_eq!(shows(&harness), (true, true));
     // Another watcher becomes active, and does not choose this one as a standby.

@@ -85,7 +85,9 @@ fn deliver(url: &str, user: &'static str, inbox: &str, mode: Mode, events: Vec<O
     tokio::spawn(async move {
         let (clock, mut lines) = (Clock::new(), Vec::new());
         let (reports, mut reported) = mpsc::channel(1_024);
-        let publisher = Publisher::start(AlertConnection::own(config), clock, "metawatch", reports);
+        let connection =
+            AlertConnection::following_majority(config, tokio::sync::watch::Sender::default().subscribe());
+        let publisher = Publisher::start(connection, clock, "metawatch", reports);
         let mut dispatcher = Dispatcher::new(mode, false, "metawatch");
         for event in events {
             dispatcher.enqueue(event, clock.now());

@@ -14,17 +14,17 @@ use crate::observe::view::{Answer, GroupView};
 
 /// The facts about a meta group that determine the advice.
 #[derive(Clone, Debug, Default)]
-pub struct GroupCase<'a> {
+pub(crate) struct GroupCase<'a> {
     /// The names of the peers that metawatch or other peers report as missing, as far as they are known.
-    pub missing: Vec<String>,
+    pub(crate) missing: Vec<String>,
     /// The peers that respond but have JetStream disabled.
-    pub off: Vec<String>,
+    pub(crate) off: Vec<String>,
     /// The peers that went silent at the same time, which suggests a network partition.
-    pub together: Vec<String>,
+    pub(crate) together: Vec<String>,
     /// Whether the silent peers could have a quorum of their own, and so could have removed the others.
-    pub may_work_elsewhere: bool,
+    pub(crate) may_work_elsewhere: bool,
     /// The peers' responses to the follow-up `RAFTZ` request.
-    pub diagnosis: &'a [Diagnosis],
+    pub(crate) diagnosis: &'a [Diagnosis],
 }
 
 impl GroupCase<'_> {
@@ -145,7 +145,7 @@ impl Advice {
 }
 
 /// Returns the advice for a group that cannot work.
-pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
+pub(crate) fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
     for_condition(cause, None).unwrap_or_else(|| {
         let steps = for_outage(cause, case);
         if case.off.is_empty() { steps } else { warn_first(steps) }
@@ -270,7 +270,7 @@ fn without_a_leader(case: &GroupCase<'_>) -> Vec<Advice> {
 }
 
 /// Returns the advice for peers that name different leaders.
-pub fn for_disagreement() -> Vec<Advice> {
+pub(crate) fn for_disagreement() -> Vec<Advice> {
     vec![
         run("see which leader each peer follows", "nats server request raft --group _meta_"),
         instruct("look for a network partition between the peers"),

@@ -10,24 +10,24 @@ use crate::message::{Advice, CauseKind, Diagnosis, DiagnosisKind};
 
 /// The facts about a peer that determine the advice.
 #[derive(Clone, Copy, Debug)]
-pub struct PeerCase<'a> {
+pub(crate) struct PeerCase<'a> {
     /// The server name; `None` if it has never been known.
-    pub name: Option<&'a str>,
+    pub(crate) name: Option<&'a str>,
     /// The peer ID.
-    pub id: &'a str,
+    pub(crate) id: &'a str,
     /// Whether enough peers are online to commit a removal.
-    pub can_agree: bool,
+    pub(crate) can_agree: bool,
     /// A responding peer of the same group, through which to send a removal so that it reaches only that
     /// group. `None` if there is no other group.
-    pub through: Option<&'a str>,
+    pub(crate) through: Option<&'a str>,
     /// Whether the server responds to metawatch as a peer of the group.
-    pub answers: bool,
+    pub(crate) answers: bool,
     /// Whether JetStream has been disabled since the server started.
-    pub off_since_start: bool,
+    pub(crate) off_since_start: bool,
     /// Whether the peer was removed from the group, according to the leader or to the peer itself.
-    pub removed: bool,
+    pub(crate) removed: bool,
     /// The responses to the follow-up `HEALTHZ` and `RAFTZ` requests about the peer.
-    pub diagnosis: &'a [Diagnosis],
+    pub(crate) diagnosis: &'a [Diagnosis],
 }
 
 /// A [`PeerCase`] with what is known about the cost of removing the peer.
@@ -162,7 +162,8 @@ impl PeerAdviceInput<'_> {
 
 /// Returns the advice for a peer that is or may be offline. A diagnosis that a server reported takes
 /// precedence over `cause`.
-pub fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
+#[cfg(test)]
+pub(crate) fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
     advise(cause, &PeerAdviceInput { peer: case, losses: None, may_reset_consumers: true })
 }
 

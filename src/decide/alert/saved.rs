@@ -32,7 +32,7 @@ const UNKNOWN_KEPT_NS: u64 = 86_400 * 1_000_000_000;
 
 /// One alert as it is saved and sent to other watchers. Times are nanoseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedAlert {
+pub(crate) struct SavedAlert {
     check: String,
     group: Name,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -100,7 +100,7 @@ pub struct SavedAlert {
 
 /// Why a saved alert is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidAlert {
+pub(crate) enum InvalidAlert {
     /// This version does not know the check.
     #[error("its check is unknown")]
     Check,
@@ -123,7 +123,7 @@ pub enum InvalidAlert {
 
 impl SavedAlert {
     /// Returns the saved form of the alert, which omits the state that the next epoch recomputes.
-    pub fn of(alert: &Alert) -> Self {
+    pub(crate) fn of(alert: &Alert) -> Self {
         Self {
             check: alert.identity.check.to_owned(),
             group: alert.identity.group.clone(),
@@ -197,7 +197,7 @@ impl SavedAlert {
 
     /// Validates the saved alert and converts its times to this watcher's clock. Future times are clamped to
     /// `now`.
-    pub fn restore(self, now: Stamp) -> Result<Alert, InvalidAlert> {
+    pub(crate) fn restore(self, now: Stamp) -> Result<Alert, InvalidAlert> {
         let check = check::by_code(&self.check).ok_or(InvalidAlert::Check)?;
         let peer = self.peer.map(|id| PeerId::parse(&id).ok_or(InvalidAlert::Peer)).transpose()?;
         if !std::iter::once(&self.incident)
@@ -283,13 +283,13 @@ fn is_incident(id: &str) -> bool {
 
 impl AlertTable {
     /// Returns the saved form of all alerts.
-    pub fn save(&self) -> Vec<SavedAlert> {
+    pub(crate) fn save(&self) -> Vec<SavedAlert> {
         self.alerts.values().map(SavedAlert::of).collect()
     }
 
     /// Replaces all alerts with these, up to [`ALERTS_MAX`]. An alert that was already in the table keeps its
     /// last verdict, because verdicts are not saved.
-    pub fn replace(&mut self, alerts: Vec<Alert>) {
+    pub(crate) fn replace(&mut self, alerts: Vec<Alert>) {
         let before = std::mem::take(&mut self.alerts);
         for mut alert in alerts.into_iter().take(ALERTS_MAX) {
             if let Some(known) = before.get(&alert.identity) {
@@ -302,7 +302,7 @@ impl AlertTable {
     /// Merges the alerts of a watcher that was active at the same time. Nothing is published: this table
     /// continues with what the other watcher published. If both opened an incident for the same alert, the
     /// incident of this table continues and lists the other as merged.
-    pub fn merge(&mut self, alerts: Vec<Alert>) {
+    pub(crate) fn merge(&mut self, alerts: Vec<Alert>) {
         for other in alerts {
             if let Some(own) = self.alerts.get_mut(&other.identity) {
                 own.merge(other);

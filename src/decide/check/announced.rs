@@ -16,7 +16,7 @@ use crate::observe::view::{GroupView, PeerView};
 pub(super) const STARTING_MAX: Duration = Duration::from_secs(20);
 
 /// Looks up the published cause of a finding's alert; `None` if there is none.
-pub type Announced<'a> = &'a dyn Fn(&Finding) -> Option<CauseKind>;
+pub(crate) type Announced<'a> = &'a dyn Fn(&Finding) -> Option<CauseKind>;
 
 /// Keeps the published cause if this watcher has less evidence: the peer has never responded to it,
 /// monitoring was interrupted since the peer's last response, or the peer is recovering and no longer shows

@@ -3,9 +3,6 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
 use super::attribution::Attribution;
 use super::{Check, ProbableCause, Subject, Verdict, Witness, by_code};
 use crate::base::name::{Name, PeerId};
@@ -16,37 +13,37 @@ use crate::observe::view::GroupView;
 
 /// The result of one check for one peer or one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub(crate) struct Finding {
     /// The code of the check.
-    pub check: &'static str,
+    pub(crate) check: &'static str,
     /// The name that identifies the meta group, usually its JetStream domain or `default`.
-    pub group: Name,
+    pub(crate) group: Name,
     /// The peer; `None` if the finding is about the whole group.
-    pub peer: Option<PeerId>,
+    pub(crate) peer: Option<PeerId>,
     /// The verdict.
-    pub verdict: Verdict,
+    pub(crate) verdict: Verdict,
     /// How severe a fault is.
-    pub severity: Severity,
+    pub(crate) severity: Severity,
     /// The number that was compared with a limit, if the check uses one.
-    pub measure: Option<Measure>,
+    pub(crate) measure: Option<Measure>,
     /// What is wrong. Healthy findings without an alert, which are the vast majority, allocate nothing for it.
-    pub problem: Rare<Problem>,
+    pub(crate) problem: Rare<Problem>,
 }
 
 /// What a check found against a peer or a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Problem {
+pub(crate) struct Problem {
     /// The basis of the fault (reported or observed); `None` unless the verdict is a fault.
-    pub grounds: Option<Grounds>,
+    pub(crate) grounds: Option<Grounds>,
     /// The evidence against the peer or group.
-    pub witnesses: Vec<Witness>,
+    pub(crate) witnesses: Vec<Witness>,
     /// The most likely cause.
-    pub cause: Option<Cause>,
+    pub(crate) cause: Option<Cause>,
     /// When the first evidence was seen, by the watcher's clock.
-    pub since: Option<Stamp>,
+    pub(crate) since: Option<Stamp>,
     /// The check's own description of the fault, if it has one ([`Subject::Condition`]). On a healthy
     /// finding, it replaces the default text of the alert's resolution.
-    pub words: Option<String>,
+    pub(crate) words: Option<String>,
     /// The name of the rule that decided the verdict, such as a row of META_001's rule table. Most checks set
     /// none.
     pub(crate) rule: Option<&'static str>,
@@ -148,7 +145,7 @@ impl Finding {
     }
 
     /// Returns the most likely cause of the problem, without its reasons.
-    pub fn cause(&self) -> Option<CauseKind> {
+    pub(crate) fn cause(&self) -> Option<CauseKind> {
         self.problem.cause.as_ref().map(|cause| cause.kind)
     }
 
@@ -159,7 +156,7 @@ impl Finding {
     }
 
     /// Returns whether the finding's check is about membership or another condition.
-    pub fn about(&self) -> Subject {
+    pub(crate) fn about(&self) -> Subject {
         by_code(self.check).map_or(Subject::Membership, |check| check.about)
     }
 }

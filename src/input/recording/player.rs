@@ -21,7 +21,7 @@ const REPORTED_PER_REASON: u32 = 5;
 /// The maximum number of distinct reasons to report for unreadable lines.
 const REASONS_MAX: usize = 8;
 /// How many epochs are sampled to estimate the poll interval.
-pub const SAMPLED_EPOCHS: usize = 200;
+pub(crate) const SAMPLED_EPOCHS: usize = 200;
 /// The assumed minimum time between two requests that a user sends by hand, for example with the `nats` CLI,
 /// in nanoseconds. Saved replies that are closer together belong to the same request.
 const REQUESTS_APART_NS: u64 = 500_000_000;
@@ -33,9 +33,9 @@ const FOLLOW_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reports unreadable lines without flooding the output.
 #[derive(Debug, Default)]
-pub struct BadLines {
+pub(crate) struct BadLines {
     /// The total number of unreadable lines.
-    pub count: u64,
+    pub(crate) count: u64,
     reported: u64,
     /// How often each error message was reported. Digits are removed from the key, so that line numbers don't
     /// make messages differ.
@@ -44,7 +44,7 @@ pub struct BadLines {
 
 impl BadLines {
     /// Counts an unreadable line, and reports it unless too many similar lines have been reported.
-    pub fn tell(&mut self, message: &str, complain: &mut dyn FnMut(&str)) {
+    pub(crate) fn tell(&mut self, message: &str, complain: &mut dyn FnMut(&str)) {
         self.count += 1;
         let reason: String = message.chars().filter(|character| !character.is_ascii_digit()).collect();
         if self.reasons.len() >= REASONS_MAX && !self.reasons.contains_key(&reason) {
@@ -59,7 +59,7 @@ impl BadLines {
     }
 
     /// Reports how many unreadable lines weren't reported individually. Call this after the last line.
-    pub fn end(&self, name: &str, complain: &mut dyn FnMut(&str)) {
+    pub(crate) fn end(&self, name: &str, complain: &mut dyn FnMut(&str)) {
         if let Some(more @ 1..) = self.count.checked_sub(self.reported) {
             complain(&format!("{name}, {more} more lines that cannot be read"));
         }
@@ -72,7 +72,7 @@ type ReplyTimes<'a> = BTreeMap<(bool, Cow<'a, str>), i64>;
 /// The epochs of a file, in order. Server replies that were saved without an epoch are grouped into one epoch
 /// per request.
 #[derive(Debug, Default)]
-pub struct RecordedEpochs<'a> {
+pub(crate) struct RecordedEpochs<'a> {
     epochs: Vec<RecordedEpoch<'a>>,
     /// The senders and times of the last epoch's replies; `None` unless that epoch was assembled from
     /// individually saved replies.
@@ -83,7 +83,7 @@ impl<'a> RecordedEpochs<'a> {
     /// Adds the next value of the file. A second bare reply from the same server starts a new epoch, unless
     /// the two timestamps are nearly equal. In that case the second reply is a duplicate, or comes from
     /// another server with the same name.
-    pub fn add(&mut self, item: Item<'a>) {
+    pub(crate) fn add(&mut self, item: Item<'a>) {
         let (reply, is_statsz) = match item {
             Item::Epoch(epoch) => {
                 self.reply_times = None;
@@ -132,7 +132,7 @@ impl<'a> RecordedEpochs<'a> {
     }
 
     /// Returns the epochs.
-    pub fn into_vec(self) -> Vec<RecordedEpoch<'a>> {
+    pub(crate) fn into_vec(self) -> Vec<RecordedEpoch<'a>> {
         self.epochs
     }
 }
@@ -158,7 +158,7 @@ impl RecordedEpoch<'_> {
 
 /// Returns the poll interval: the recorded value, or else the median spacing of the first epochs, which is at
 /// least one second.
-pub fn interval(epochs: &[RecordedEpoch<'_>]) -> Option<Duration> {
+pub(crate) fn interval(epochs: &[RecordedEpoch<'_>]) -> Option<Duration> {
     if let Some(millis) = epochs.iter().find_map(|epoch| epoch.interval_ms) {
         return Some(Duration::from_millis(millis));
     }
@@ -169,7 +169,7 @@ pub fn interval(epochs: &[RecordedEpoch<'_>]) -> Option<Duration> {
 
 /// Returns the median time between consecutive timestamps, but at least one second. Returns `None` for fewer
 /// than two timestamps.
-pub fn median_spacing(opened: &[i64]) -> Option<Duration> {
+pub(crate) fn median_spacing(opened: &[i64]) -> Option<Duration> {
     let neighbours = opened.iter().zip(opened.iter().skip(1));
     let mut spacings: Vec<u64> =
         neighbours.filter_map(|(one, next)| u64::try_from(next.saturating_sub(*one)).ok()).collect();
@@ -180,7 +180,7 @@ pub fn median_spacing(opened: &[i64]) -> Option<Duration> {
 
 /// Plays recorded epochs into a pipeline, using their recorded times as the clock.
 #[derive(Debug)]
-pub struct Player {
+pub(crate) struct Player {
     pipeline: Pipeline,
     clock: RecordingClock,
     epochs: u64,
@@ -202,7 +202,7 @@ struct PendingFollowUps {
 impl Player {
     /// Creates a player with a new pipeline. `interval` overrides the interval in `settings`. Replies without
     /// a time are assumed to have arrived at `seen_ns`, in nanoseconds since 1970.
-    pub fn new(mut settings: Settings, interval: Option<Duration>, seen_ns: i64) -> Self {
+    pub(crate) fn new(mut settings: Settings, interval: Option<Duration>, seen_ns: i64) -> Self {
         settings.rules.interval = interval.unwrap_or(settings.rules.interval);
         Self {
             pipeline: Pipeline::new(settings),
@@ -228,17 +228,17 @@ impl Player {
     }
 
     /// Returns the pipeline in its state after the last epoch.
-    pub fn pipeline(&self) -> &Pipeline {
+    pub(crate) fn pipeline(&self) -> &Pipeline {
         &self.pipeline
     }
 
     /// Returns how many epochs were played.
-    pub fn epochs(&self) -> u64 {
+    pub(crate) fn epochs(&self) -> u64 {
         self.epochs
     }
 
     /// Plays the replies to diagnostic requests that were recorded with `epoch`, and then the epoch itself.
-    pub fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Step {
+    pub(crate) fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Step {
         let diagnosed = self.play_follow_up_replies(epoch).unwrap_or_default();
         self.epochs += 1;
         // Keep the epoch numbers increasing. They start over whenever the recorder restarted, and bare

@@ -13,20 +13,20 @@ const IDS_MAX: usize = 8;
 
 /// Responses to one request that cannot all come from one server: someone else is sending under its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Conflict {
+pub(crate) struct Conflict {
     /// The server in whose name the responses were sent.
-    pub server: ServerKey,
+    pub(crate) server: ServerKey,
     /// How the responses contradict each other.
-    pub kind: ConflictKind,
+    pub(crate) kind: ConflictKind,
     /// The name of that server.
-    pub name: Name,
+    pub(crate) name: Name,
     /// The server IDs in the responses, sorted, without duplicates and limited to the first few.
-    pub ids: Vec<Name>,
+    pub(crate) ids: Vec<Name>,
 }
 
 /// How responses contradict each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ConflictKind {
+pub(crate) enum ConflictKind {
     /// One server process responded twice, although a real server responds only once. Either the responses
     /// differ in more than the sequence number, or one is unreadable.
     Answers,

@@ -14,7 +14,7 @@ use crate::observe::wire::{Advisory, Announcement, Reject, Reply, Server, Statsz
 /// Why an epoch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Ended {
+pub(crate) enum Ended {
     /// Every awaited server responded.
     AllHeard,
     /// No reply came for a while after the last one, and it was unknown which other servers should respond.
@@ -33,121 +33,121 @@ pub enum Ended {
 
 /// How many messages could not be used, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Counts {
+pub(crate) struct Counts {
     /// Replies and events that could not be read.
-    pub rejected: u64,
+    pub(crate) rejected: u64,
     /// Replies to earlier epochs.
-    pub late: u64,
+    pub(crate) late: u64,
     /// Additional replies from a server process that had already responded, whether identical or not.
-    pub duplicate: u64,
+    pub(crate) duplicate: u64,
     /// Servers whose responses contradict each other: see [`EpochData::conflicts`].
-    pub conflicting: u64,
+    pub(crate) conflicting: u64,
     /// Messages that belong to no request.
-    pub unexpected: u64,
+    pub(crate) unexpected: u64,
     /// How many times the client dropped messages.
-    pub dropped: u64,
+    pub(crate) dropped: u64,
     /// Stop announcements and advisories that were dropped because the epoch had too many. Most come from
     /// unexpected servers.
-    pub announcements_dropped: u64,
+    pub(crate) announcements_dropped: u64,
 }
 
 /// A response that arrived after its epoch had ended. The server is alive, but needs more time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Late {
+pub(crate) struct Late {
     /// The server that responded.
-    pub server: Server,
+    pub(crate) server: Server,
     /// The epoch that the response belongs to.
-    pub epoch: u64,
+    pub(crate) epoch: u64,
     /// When the response arrived.
-    pub heard: Stamp,
+    pub(crate) heard: Stamp,
 }
 
 /// Everything that one epoch collected. It is created here and consumed by [`crate::observe::view`].
 #[derive(Clone, Debug)]
 pub struct EpochData {
     /// The number of the epoch.
-    pub number: u64,
+    pub(crate) number: u64,
     /// When the requests were sent.
-    pub opened: Stamp,
+    pub(crate) opened: Stamp,
     /// When the epoch ended. This is the reference time of all conclusions from it.
-    pub closed: Stamp,
+    pub(crate) closed: Stamp,
     /// Why the epoch ended.
-    pub ended: Ended,
+    pub(crate) ended: Ended,
     /// The server through which the requests were sent, if that is known.
-    pub connected_to: Option<PeerId>,
+    pub(crate) connected_to: Option<PeerId>,
     /// The `JSZ` replies, one for each server process, in an order that does not depend on their arrival.
-    pub replies: Vec<Arc<Reply>>,
+    pub(crate) replies: Vec<Arc<Reply>>,
     /// Whether the epoch requested `STATSZ`, from all servers or from the domains with a silent peer.
-    pub asked_statsz: bool,
+    pub(crate) asked_statsz: bool,
     /// The `STATSZ` replies, sorted.
-    pub statsz: Vec<Statsz>,
+    pub(crate) statsz: Vec<Statsz>,
     /// The clusters to which any server reported a gateway connection, including in `STATSZ` replies that are
     /// not kept in `statsz`.
-    pub gateways: BTreeSet<Name>,
+    pub(crate) gateways: BTreeSet<Name>,
     /// The advisories of servers and when they arrived, ordered by time.
-    pub advisories: Vec<(Stamp, Advisory)>,
+    pub(crate) advisories: Vec<(Stamp, Advisory)>,
     /// The responses that contradict each other, by server. If there are too many, only the first ones are
     /// kept.
-    pub conflicts: Vec<Conflict>,
+    pub(crate) conflicts: Vec<Conflict>,
     /// The shutdown and lame duck events with their arrival times, ordered by time. Events of unexpected
     /// servers never displace those of expected servers.
-    pub announcements: Vec<(Stamp, Announcement)>,
+    pub(crate) announcements: Vec<(Stamp, Announcement)>,
     /// The servers that should have responded or did respond, in the order of their keys.
-    pub respondents: Vec<Respondent>,
+    pub(crate) respondents: Vec<Respondent>,
     /// How many servers responded in time, including with unreadable replies.
-    pub heard: usize,
+    pub(crate) heard: usize,
     /// Whether a server whose reply is otherwise unchanged reports a different load. Always false if the
     /// previous epoch is not known.
-    pub new_loads: bool,
+    pub(crate) new_loads: bool,
     /// The first few unreadable messages, as examples.
-    pub rejects: Vec<Reject>,
+    pub(crate) rejects: Vec<Reject>,
     /// The first few late responses, as examples.
-    pub late: Vec<Late>,
+    pub(crate) late: Vec<Late>,
     /// How many messages could not be used.
-    pub counts: Counts,
+    pub(crate) counts: Counts,
 }
 
 /// A server that should have responded or did respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Respondent {
+pub(crate) struct Respondent {
     /// The server's domain and peer ID.
-    pub key: ServerKey,
+    pub(crate) key: ServerKey,
     /// The server's name, if known.
-    pub name: Option<Name>,
+    pub(crate) name: Option<Name>,
     /// How long it took until the server sent anything; `None` if it sent nothing in time.
-    pub delay: Option<Duration>,
+    pub(crate) delay: Option<Duration>,
     /// How many responses the server gave, readable or not.
-    pub answers: u32,
+    pub(crate) answers: u32,
     /// Whether the server sent exactly one response, which repeats its response in the previous epoch (same
     /// server ID). The sequence number, contact times and load are not compared. Always false if the previous
     /// epoch is not known.
-    pub unchanged: bool,
+    pub(crate) unchanged: bool,
 }
 
 impl EpochData {
     /// Whether a missing response in this epoch counts as evidence that the server was unreachable.
-    pub fn proves_absence(&self) -> bool {
+    pub(crate) fn proves_absence(&self) -> bool {
         let ended_normally = matches!(self.ended, Ended::AllHeard | Ended::Quiet | Ended::Deadline);
         ended_normally && self.counts.dropped == 0
     }
 
     /// Whether this server sent anything in time, readable or not.
-    pub fn heard(&self, key: &ServerKey) -> bool {
+    pub(crate) fn heard(&self, key: &ServerKey) -> bool {
         self.respondent(key).is_some_and(|respondent| respondent.delay.is_some())
     }
 
     /// Returns the response time of each server that responded in time.
-    pub fn delays(&self) -> impl Iterator<Item = Duration> {
+    pub(crate) fn delays(&self) -> impl Iterator<Item = Duration> {
         self.respondents.iter().filter_map(|respondent| respondent.delay)
     }
 
     /// Returns the servers that should have responded and did not.
-    pub fn missing(&self) -> impl Iterator<Item = &Respondent> {
+    pub(crate) fn missing(&self) -> impl Iterator<Item = &Respondent> {
         self.respondents.iter().filter(|respondent| respondent.delay.is_none())
     }
 
     /// Returns all replies except those of servers marked [`Respondent::unchanged`].
-    pub fn changed(&self) -> Vec<&Reply> {
+    pub(crate) fn changed(&self) -> Vec<&Reply> {
         if !self.respondents.iter().any(|respondent| respondent.unchanged) {
             return self.replies.iter().map(Arc::as_ref).collect();
         }
@@ -171,7 +171,7 @@ impl EpochData {
 
     /// Returns a server's reply, if any. `place` is the reply's index in the previous epoch: it is tried
     /// first, and then updated.
-    pub fn reply(&self, key: &ServerKey, place: &mut usize) -> Option<&Reply> {
+    pub(crate) fn reply(&self, key: &ServerKey, place: &mut usize) -> Option<&Reply> {
         let of = |reply: &Arc<Reply>| key.compare(&reply.server).reverse();
         if self.replies.get(*place).is_none_or(|reply| of(reply).is_ne()) {
             *place = self.replies.binary_search_by(of).ok()?;
@@ -181,7 +181,7 @@ impl EpochData {
 
     /// Returns all replies with this domain and peer ID. There are several if more than one server process
     /// responded under the same name.
-    pub fn replies_of(&self, key: &ServerKey) -> impl Iterator<Item = &Reply> + Clone {
+    pub(crate) fn replies_of(&self, key: &ServerKey) -> impl Iterator<Item = &Reply> + Clone {
         let first = self.replies.partition_point(|reply| key.compare(&reply.server).is_gt());
         self.replies[first..].iter().map(Arc::as_ref).take_while(|reply| key.compare(&reply.server).is_eq())
     }

@@ -9,16 +9,16 @@ use crate::observe::wire::Server;
 /// Kubernetes cluster). Keys are ordered by domain first, so the servers of a group lie side by side in every
 /// list, and merging a group touches little memory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ServerKey {
+pub(crate) struct ServerKey {
     /// The JetStream domain; empty if there is none.
-    pub domain: Name,
+    pub(crate) domain: Name,
     /// The hash of the server's name.
-    pub peer: PeerId,
+    pub(crate) peer: PeerId,
 }
 
 impl ServerKey {
     /// Returns the key of the server that sent a message.
-    pub fn of(server: &Server) -> Self {
+    pub(crate) fn of(server: &Server) -> Self {
         Self { domain: server.domain.clone(), peer: server.peer }
     }
 

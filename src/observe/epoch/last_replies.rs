@@ -23,7 +23,7 @@ type IdSuffix = [u8; 16];
 /// The last reply of each server. It is passed from one epoch to the next and affects only the cost of an
 /// epoch: without it, an epoch parses everything.
 #[derive(Debug, Default)]
-pub struct LastReplies {
+pub(crate) struct LastReplies {
     known: Vec<CachedReply>,
     #[expect(clippy::disallowed_types, reason = "see above")]
     /// The index in `known` for each server ID suffix. This is only a hint.
@@ -69,7 +69,7 @@ pub(super) struct DecodedReply {
 
 impl LastReplies {
     /// Returns an empty cache for a series of epochs.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { is_enabled: true, ..Self::default() }
     }
 

@@ -15,20 +15,20 @@ pub(crate) const REPLY_WINDOW: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// The number of the epoch. Replies carry it back, so that late ones are recognized.
-    pub number: u64,
+    pub(crate) number: u64,
     /// The servers that should respond, each once and in the order of their keys.
-    pub expected: Vec<(ServerKey, Expected)>,
+    pub(crate) expected: Vec<(ServerKey, Expected)>,
     /// Whether no server is known yet. The epoch then learns from the replies which servers exist.
-    pub learning: bool,
+    pub(crate) learning: bool,
     /// Whether servers are also asked for their routes (`STATSZ`).
-    pub ask_statsz: bool,
+    pub(crate) ask_statsz: bool,
     /// The domains to which the `STATSZ` request is limited. If empty, it goes to every server.
-    pub statsz_domains: Vec<Name>,
+    pub(crate) statsz_domains: Vec<Name>,
     /// The timeout of the whole epoch, counted from its opening.
-    pub patience: Duration,
+    pub(crate) patience: Duration,
     /// The extra wait after the last reply. It gives servers that are not [`Expected::awaited`] a chance to
     /// respond, and in a first epoch also servers that are still unknown.
-    pub settle: Duration,
+    pub(crate) settle: Duration,
 }
 
 impl Plan {
@@ -39,7 +39,7 @@ impl Plan {
     }
 
     /// Returns the payload of each `STATSZ` request. An empty payload addresses every server.
-    pub fn statsz_requests(&self) -> Vec<String> {
+    pub(crate) fn statsz_requests(&self) -> Vec<String> {
         match self.statsz_domains.as_slice() {
             _ if !self.ask_statsz => Vec::new(),
             [] => vec![String::new()],
@@ -50,10 +50,10 @@ impl Plan {
 
 /// A server that should respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Expected {
+pub(crate) struct Expected {
     /// The server's name, if known.
-    pub name: Option<Name>,
+    pub(crate) name: Option<Name>,
     /// Whether the epoch waits for the server's response. False if the server missed the last epoch or
     /// announced its stop, because a dead server would otherwise make every epoch run until the timeout.
-    pub awaited: bool,
+    pub(crate) awaited: bool,
 }

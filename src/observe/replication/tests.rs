@@ -3,6 +3,7 @@ use serde_json::{Value, json};
 use super::ReplicaState::{Behind, Gap, InSync, Lagging, Leaderless, Missing, Offline};
 use super::*;
 use crate::base::rules::Rules;
+use crate::message::Availability;
 use crate::observe::asset_snapshot::TargetServer;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::view::{self, History};

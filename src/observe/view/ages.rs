@@ -8,13 +8,13 @@ use crate::base::stamp::{Stamp, millis};
 
 /// The reference times for converting the ages in another watcher's saved history to this watcher's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HistoryTimes {
+pub(crate) struct HistoryTimes {
     /// When the saved history was received. Ages are counted back from here.
-    pub received: Stamp,
+    pub(crate) received: Stamp,
     /// When the other watcher last confirmed that its saved history is still valid.
-    pub confirmed: Stamp,
+    pub(crate) confirmed: Stamp,
     /// When this watcher begins to watch.
-    pub now: Stamp,
+    pub(crate) now: Stamp,
 }
 
 impl HistoryTimes {

@@ -34,11 +34,11 @@ pub(super) struct TermStart {
 
 /// How long a leader has led, as far as we know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TermLength {
+pub(crate) struct TermLength {
     /// The time since the first epoch that showed this leader.
-    pub at_least: Duration,
+    pub(crate) at_least: Duration,
     /// The time since the last epoch that showed another leader or none.
-    pub at_most: Duration,
+    pub(crate) at_most: Duration,
 }
 
 impl LeaderTerm {

@@ -33,7 +33,7 @@ use crate::observe::epoch::{Ended, EpochData, Respondent, ServerKey};
 use crate::observe::wire::Server;
 pub(crate) use runs::SavedRuns;
 pub(crate) use saved::is_possible_size;
-pub use saved::{AlertedGroup, SavedHistory, read_leniently};
+pub(crate) use saved::{AlertedGroup, SavedHistory, read_leniently};
 
 /// A server that is in no meta group is still expected for this long after its last response.
 const OUTSIDER_EXPECTED: Duration = Duration::from_secs(60);
@@ -62,7 +62,7 @@ const OPENINGS_MAX: usize = 256;
 /// ([`Self::remember`]), another watcher's saved history ([`Self::restore`]) and `RAFTZ` replies
 /// ([`Self::apply_raft_replies`]) add to it.
 #[derive(Clone, Debug, Default)]
-pub struct History {
+pub(crate) struct History {
     /// Servers and groups are boxed to save memory, because a `BTreeMap` allocates unused slots.
     servers: BTreeMap<ServerKey, Box<ServerHistory>>,
     groups: BTreeMap<Name, Box<GroupHistory>>,
@@ -260,7 +260,7 @@ impl History {
 
     /// Records the result of a group's `RAFTZ` replies: the peers in its Raft configuration, and whether they
     /// have lost contact with their leader. Returns whether this may change the next epoch's view.
-    pub fn apply_raft_replies(
+    pub(crate) fn apply_raft_replies(
         &mut self,
         key: &Name,
         expected: &BTreeSet<PeerId>,

@@ -12,30 +12,30 @@ use crate::observe::wire::{Reading, Server, Usage};
 
 /// The load, version and restart status of a peer.
 #[derive(Clone, Debug)]
-pub struct Load {
+pub(crate) struct Load {
     /// How much the peer stores and has to process.
-    pub usage: Usage,
+    pub(crate) usage: Usage,
     /// The version of the peer's server.
-    pub version: Name,
+    pub(crate) version: Name,
     /// How fast the peer's storage usage has grown recently. `None` if it has not grown, or if that is not
     /// known yet.
-    pub growth: Option<Growth>,
+    pub(crate) growth: Option<Growth>,
     /// Whether the peer's server was restarted.
-    pub run: Run,
+    pub(crate) run: Run,
 }
 
 /// How much the storage of a peer has grown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Growth {
+pub(crate) struct Growth {
     /// By how many bytes the storage has grown.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
     /// The period over which the growth was measured.
-    pub within: Duration,
+    pub(crate) within: Duration,
 }
 
 impl Growth {
     /// Returns how long it takes to grow by `bytes` more at this pace.
-    pub fn time_for(self, bytes: u64) -> Duration {
+    pub(crate) fn time_for(self, bytes: u64) -> Duration {
         let nanos = u128::from(bytes) * self.within.as_nanos() / u128::from(self.bytes.max(1));
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
@@ -43,7 +43,7 @@ impl Growth {
 
 /// Whether a peer's server has restarted. A run is one lifetime of a server process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Run {
+pub(crate) enum Run {
     /// This is the server's first response, so nothing is known about an earlier run.
     First,
     /// The server has not restarted recently.
@@ -54,13 +54,13 @@ pub enum Run {
 
 /// A restart of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Restart {
+pub(crate) struct Restart {
     /// When the server first responded after the restart.
-    pub at: Stamp,
+    pub(crate) at: Stamp,
     /// The time between the last response before the restart and the first response after it.
-    pub away: Duration,
+    pub(crate) away: Duration,
     /// How many restarts there were, each soon after the one before.
-    pub times: u32,
+    pub(crate) times: u32,
 }
 
 /// At most this many of a server's previous IDs are remembered.

@@ -7,13 +7,13 @@ use crate::observe::epoch::EpochData;
 
 /// A condition that has lasted for a while, by our own clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Streak {
+pub(crate) struct Streak {
     /// When the first epoch that showed the condition opened.
-    pub since: Stamp,
+    pub(crate) since: Stamp,
     /// The end of the last epoch that showed the condition. Later epochs without any data don't advance it.
-    pub until: Stamp,
+    pub(crate) until: Stamp,
     /// How many consecutive epochs have shown the condition.
-    pub epochs: u32,
+    pub(crate) epochs: u32,
 }
 
 impl Streak {
@@ -24,7 +24,7 @@ impl Streak {
     }
 
     /// Returns how long the condition has lasted, as far as epochs showed it.
-    pub fn duration(self) -> Duration {
+    pub(crate) fn duration(self) -> Duration {
         self.until.since(self.since)
     }
 }

@@ -14,28 +14,28 @@ use super::{Reject, lenient, malformed, strict};
 use crate::base::name::{Name, PeerId};
 
 /// The subjects of the advisories about a server.
-pub const SUBJECTS: &str = "$JS.EVENT.ADVISORY.SERVER.*";
+pub(crate) const SUBJECTS: &str = "$JS.EVENT.ADVISORY.SERVER.*";
 /// The subject on which the leader of a meta group announces its election.
-pub const ELECTIONS: &str = "$JS.EVENT.ADVISORY.DOMAIN.LEADER_ELECTED";
+pub(crate) const ELECTIONS: &str = "$JS.EVENT.ADVISORY.DOMAIN.LEADER_ELECTED";
 
 /// An advisory about one server. The sender is unverified, because any system account user can publish one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Advisory {
+pub(crate) struct Advisory {
     /// The server name; empty if the advisory contains only the peer ID.
-    pub name: Name,
+    pub(crate) name: Name,
     /// The peer ID of the server.
-    pub peer: PeerId,
+    pub(crate) peer: PeerId,
     /// The ID of this run of the server; empty if not sent.
-    pub id: Name,
+    pub(crate) id: Name,
     /// The JetStream domain; empty if there is none.
-    pub domain: Name,
+    pub(crate) domain: Name,
     /// What happened.
-    pub kind: AdvisoryKind,
+    pub(crate) kind: AdvisoryKind,
 }
 
 /// What an advisory reports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum AdvisoryKind {
+pub(crate) enum AdvisoryKind {
     /// The server's storage is full, and it is about to switch its JetStream off (2.10; not observed with
     /// 2.15.1).
     OutOfStorage {
@@ -72,7 +72,7 @@ struct ElectionJson<'a> {
 }
 
 /// Decodes an advisory about a server or an election; `None` for other subjects.
-pub fn decode_advisory(subject: &str, payload: &[u8]) -> Option<Result<Advisory, Reject>> {
+pub(crate) fn decode_advisory(subject: &str, payload: &[u8]) -> Option<Result<Advisory, Reject>> {
     if subject == ELECTIONS {
         return Some(decode_election(payload));
     }

@@ -13,7 +13,7 @@ use super::shapes::Bounded;
 use super::{ROWS_MAX, bounded};
 
 /// At most this many problems, such as a field of the wrong type, are described for one payload.
-pub const FLAWS_MAX: usize = 4;
+pub(crate) const FLAWS_MAX: usize = 4;
 
 /// Descriptions of what was wrong with parts of a payload, bounded and printable.
 #[derive(Debug, Default)]

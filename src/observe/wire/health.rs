@@ -22,43 +22,43 @@ const LAST_SEEN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// A decoded reply to `HEALTHZ`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Health {
+pub(crate) struct Health {
     /// The server that responded.
-    pub server: Server,
+    pub(crate) server: Server,
     /// The server's error message, printable and truncated; `None` if it reports no error.
-    pub error: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 /// A decoded reply to `RAFTZ`: what one peer reports about the meta group as a Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Raft {
+pub(crate) struct Raft {
     /// The server that responded.
-    pub server: Server,
+    pub(crate) server: Server,
     /// The peer's role in the group.
-    pub role: Role,
+    pub(crate) role: Role,
     /// The leader that the peer follows.
-    pub leader: Option<PeerId>,
+    pub(crate) leader: Option<PeerId>,
     /// The peer's current term, if it reports it. Each election starts a new term.
-    pub term: Option<u64>,
+    pub(crate) term: Option<u64>,
     /// Whether the peer's meta log has never had an entry (`pindex` is 0), which is also so after it was deleted.
-    pub has_empty_log: bool,
+    pub(crate) has_empty_log: bool,
     /// Whether the peer has known any leader since it started.
-    pub ever_had_leader: bool,
+    pub(crate) ever_had_leader: bool,
     /// Whether the peer is a Raft observer, as a leaf node that extends its hub's meta group is. An observer
     /// cannot take part in an election.
-    pub observer: bool,
+    pub(crate) observer: bool,
     /// Set if the peer's write-ahead log has failed. Contains the error if the server sends it (most versions
     /// do not).
-    pub wal_error: Option<String>,
+    pub(crate) wal_error: Option<String>,
     /// The other peers. A follower reports a last contact only for its leader (measured, 2.12 to 2.15).
-    pub peers: BTreeMap<PeerId, RaftPeer>,
+    pub(crate) peers: BTreeMap<PeerId, RaftPeer>,
     /// How many further peers could not be read.
-    pub unreadable_peers: u32,
+    pub(crate) unreadable_peers: u32,
 }
 
 /// The role of a peer in a Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     /// The peer is the leader.
     Leader,
     /// The peer follows a leader.
@@ -71,15 +71,15 @@ pub enum Role {
 
 /// A peer as it appears in another server's `RAFTZ` reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RaftPeer {
+pub(crate) struct RaftPeer {
     /// The peer's name, if the responding server knows it.
-    pub name: Option<Name>,
+    pub(crate) name: Option<Name>,
     /// How long ago the responding server last heard from the peer, if reported.
-    pub last_seen: Option<Duration>,
+    pub(crate) last_seen: Option<Duration>,
 }
 
 /// Decodes one reply to `HEALTHZ`.
-pub fn decode_healthz(payload: &[u8]) -> Result<Health, Reject> {
+pub(crate) fn decode_healthz(payload: &[u8]) -> Result<Health, Reject> {
     let (server, data) = match strict::<ReplyJson<'_, Object<HealthData>>>(payload)? {
         Ok(json) => json.open()?,
         Err(error) => lenient_health(Text::of(payload).open(&error)?)?,
@@ -96,7 +96,7 @@ pub fn decode_healthz(payload: &[u8]) -> Result<Health, Reject> {
 }
 
 /// Decodes one reply to `RAFTZ`; `None` from a server that is in no meta group.
-pub fn decode_raftz(payload: &[u8]) -> Result<Option<Raft>, Reject> {
+pub(crate) fn decode_raftz(payload: &[u8]) -> Result<Option<Raft>, Reject> {
     let (server, group) =
         match strict::<ReplyJson<'_, BTreeMap<String, BTreeMap<String, Object<RaftData>>>>>(payload)? {
             Ok(json) => {

@@ -16,44 +16,44 @@ const POOL_SIZE: usize = 3;
 
 /// A decoded reply to `STATSZ`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Statsz {
+pub(crate) struct Statsz {
     /// The server that responded.
-    pub server: super::Server,
+    pub(crate) server: super::Server,
     /// The server's routes within its cluster, ordered by peer ID and without duplicates.
-    pub routes: Vec<RouteTo>,
+    pub(crate) routes: Vec<RouteTo>,
     /// How many routes could not be read or were beyond the first [`super::ROWS_MAX`]. If there are any, a
     /// server that is missing from [`Self::routes`] may still have a route.
-    pub unreadable_routes: u32,
+    pub(crate) unreadable_routes: u32,
     /// The other clusters to which the server has a gateway connection, sorted and without duplicates.
-    pub gateways: Vec<Name>,
+    pub(crate) gateways: Vec<Name>,
     /// How many gateway connections could not be read or were beyond the first [`super::ROWS_MAX`].
-    pub unreadable_gateways: u32,
+    pub(crate) unreadable_gateways: u32,
     /// How many servers share the system account, including this one. Crashed servers are counted for
     /// minutes.
-    pub active_servers: i64,
+    pub(crate) active_servers: i64,
     /// What was wrong with the reply, as in [`super::Reply::flaws`].
-    pub flaws: Vec<String>,
+    pub(crate) flaws: Vec<String>,
 }
 
 /// The route to another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RouteTo {
+pub(crate) struct RouteTo {
     /// The peer ID of the remote server.
-    pub peer: PeerId,
+    pub(crate) peer: PeerId,
     /// How many messages were received from the remote server, over the connection that carries the system
     /// account and Raft; `None` if not reported.
-    pub received: Option<u64>,
+    pub(crate) received: Option<u64>,
 }
 
 impl Statsz {
     /// Returns the route to this server, if there is one.
-    pub fn route_to(&self, peer: PeerId) -> Option<&RouteTo> {
+    pub(crate) fn route_to(&self, peer: PeerId) -> Option<&RouteTo> {
         let place = self.routes.binary_search_by_key(&peer, |route| route.peer).ok()?;
         Some(&self.routes[place])
     }
 
     /// Whether the server has a gateway connection to this cluster.
-    pub fn has_gateway_to(&self, cluster: &Name) -> bool {
+    pub(crate) fn has_gateway_to(&self, cluster: &Name) -> bool {
         self.gateways.binary_search(cluster).is_ok()
     }
 }

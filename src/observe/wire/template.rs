@@ -32,7 +32,7 @@ const FAILURES_MAX: u32 = 64;
 
 /// The JSON text that many `JSZ` replies have in common, with placeholders for the values that differ.
 #[derive(Debug)]
-pub struct Template {
+pub(crate) struct Template {
     /// The text that stays the same, without the placeholders.
     fixed: Box<[u8]>,
     placeholders: Box<[Placeholder]>,
@@ -105,7 +105,7 @@ enum Text {
 
 /// The values that may change in a reply that otherwise repeats the same server's previous reply.
 #[derive(Debug, Default)]
-pub struct Changes {
+pub(crate) struct Changes {
     /// The server's message sequence number (`server.seq`).
     sequence: u64,
     /// How long ago the leader heard from each peer, in the order of the rows.
@@ -185,7 +185,7 @@ impl Template {
 
     /// Whether a payload repeats the `last` reply, which was read with this template. The sequence number,
     /// the times since the last contacts and the load may differ; they are stored in `changes`.
-    pub fn repeats(&self, payload: &[u8], last: &Reply, changes: &mut Changes) -> bool {
+    pub(crate) fn repeats(&self, payload: &[u8], last: &Reply, changes: &mut Changes) -> bool {
         let Changes { sequence, active_ns, usage } = changes;
         (*sequence, *usage) = (0, Usage::default());
         active_ns.clear();
@@ -294,7 +294,7 @@ fn reported<'a>(text: Text, last: &'a Reply, row: Option<&'a Row>) -> Option<&'a
 
 impl Changes {
     /// Writes these new values into the server's cached previous reply. Returns whether its load has changed.
-    pub fn apply(&self, reply: &mut Reply) -> bool {
+    pub(crate) fn apply(&self, reply: &mut Reply) -> bool {
         reply.server.sequence = self.sequence;
         let JetStream::Member(meta) = &mut reply.jetstream else { return false };
         for (row, active_ns) in meta.rows.iter_mut().zip(&self.active_ns) {
@@ -306,7 +306,7 @@ impl Changes {
 
 /// The templates of recent replies, each with its recent number of matches. The most used is tried first.
 #[derive(Debug, Default)]
-pub struct Templates {
+pub(crate) struct Templates {
     known: Vec<(Arc<Template>, u32)>,
     failures: u32,
 }
@@ -314,7 +314,7 @@ pub struct Templates {
 impl Templates {
     /// Decodes one reply to `JSZ`, with the same result as [`decode_jsz`]. Also returns the template of the
     /// reply, if it has one.
-    pub fn decode_jsz(&mut self, payload: &[u8]) -> Result<(Reply, Option<Arc<Template>>), Reject> {
+    pub(crate) fn decode_jsz(&mut self, payload: &[u8]) -> Result<(Reply, Option<Arc<Template>>), Reject> {
         let Self { known, failures } = self;
         // Validating UTF-8 once for the whole payload is faster than validating each string.
         let text = std::str::from_utf8(payload).ok().filter(|text| text.len() <= REPLY_BYTES_MAX);
@@ -337,7 +337,7 @@ impl Templates {
     }
 
     /// Removes the templates that no server's last reply uses.
-    pub fn forget_unused(&mut self) {
+    pub(crate) fn forget_unused(&mut self) {
         self.failures = 0;
         self.known.retain(|(template, _)| Arc::strong_count(template) > 1);
         self.known.iter_mut().for_each(|(_, uses)| *uses /= 2);

@@ -6,10 +6,10 @@ use std::ops::RangeInclusive;
 pub(crate) const TESTED: RangeInclusive<(u32, u32)> = (2, 10)..=(2, 15);
 
 /// The major, minor and patch numbers, and a flag that is false for a pre-release.
-pub type Version = (u32, u32, u32, bool);
+pub(crate) type Version = (u32, u32, u32, bool);
 
 /// Parses a version; `None` if the text is not a version.
-pub fn version(text: &str) -> Option<Version> {
+pub(crate) fn version(text: &str) -> Option<Version> {
     let (numbers, rest) = match text.split_once(['-', '+']) {
         Some((numbers, rest)) => (numbers, Some(rest)),
         None => (text, None),
@@ -38,7 +38,7 @@ fn numbers(text: &str) -> Option<(u32, u32, u32)> {
 /// response of another peer, and 2.12.3 makes an exception for removals only). Such a leader also removes
 /// peers from its own list without a majority. Later versions step down when they lose the majority (measured
 /// on 2.12.8).
-pub fn decides_alone(text: &str) -> Option<bool> {
+pub(crate) fn decides_alone(text: &str) -> Option<bool> {
     let (major, minor, patch, _) = version(text)?;
     Some(match (major, minor) {
         (2, 11) => patch >= 12,

@@ -8,7 +8,7 @@ use crate::message::{Reason, Severity, State};
 /// The result of `metawatch check`, which determines its exit code. Ordered from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum Status {
+pub(crate) enum Status {
     /// There is positive evidence that every peer of every group is online.
     Ok,
     /// There is not enough evidence.
@@ -21,7 +21,7 @@ pub enum Status {
 
 impl Status {
     /// Returns the exit code.
-    pub fn code(self) -> u8 {
+    pub(crate) fn code(self) -> u8 {
         match self {
             Self::Ok => 0,
             Self::Warning => 1,
@@ -31,7 +31,7 @@ impl Status {
     }
 
     /// Returns the status as printed in reports, such as `CRITICAL`.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "OK",
             Self::Warning => "WARNING",

@@ -11,7 +11,7 @@ use crate::base::name::printable;
 
 /// A text format for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub(crate) enum Format {
     /// The text format of Prometheus, version 0.0.4.
     Prometheus,
     /// OpenMetrics 1.0.0.
@@ -20,7 +20,7 @@ pub enum Format {
 
 impl Format {
     /// Returns the HTTP `Content-Type` for this format.
-    pub fn content_type(self) -> &'static str {
+    pub(crate) fn content_type(self) -> &'static str {
         match self {
             Self::Prometheus => "text/plain; version=0.0.4; charset=utf-8",
             Self::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
@@ -29,7 +29,7 @@ impl Format {
 
     /// Chooses the format from an HTTP `Accept` header. OpenMetrics is chosen if the client accepts it and
     /// doesn't prefer the Prometheus format.
-    pub fn accepted(accept: &str) -> Self {
+    pub(crate) fn accepted(accept: &str) -> Self {
         let (mut open, mut plain) = (0, 0);
         for range in accept.split(',') {
             let mut parts = range.split(';').map(str::trim);
@@ -74,38 +74,38 @@ enum MetricType {
 }
 
 /// The labels of a sample.
-pub type Labels<'a> = [(&'static str, &'a str)];
+pub(crate) type Labels<'a> = [(&'static str, &'a str)];
 
 /// A writer for metrics in a text format.
 #[derive(Debug)]
-pub struct Exposition {
+pub(crate) struct Exposition {
     format: Format,
     text: String,
 }
 
 impl Exposition {
     /// Creates a writer with no metrics yet.
-    pub fn new(format: Format) -> Self {
+    pub(crate) fn new(format: Format) -> Self {
         Self { format, text: String::new() }
     }
 
     /// Starts a gauge, whose value can rise and fall.
-    pub fn gauge(&mut self, name: &'static str, help: &str) -> Family<'_> {
+    pub(crate) fn gauge(&mut self, name: &'static str, help: &str) -> Family<'_> {
         self.family(MetricType::Gauge, name, help)
     }
 
     /// Starts a counter. `name` ends with `_total`.
-    pub fn counter(&mut self, name: &'static str, help: &str) -> Family<'_> {
+    pub(crate) fn counter(&mut self, name: &'static str, help: &str) -> Family<'_> {
         self.family(MetricType::Counter, name, help)
     }
 
     /// Starts an info metric, whose data is in its labels. `name` ends with `_info`.
-    pub fn info(&mut self, name: &'static str, help: &str) -> Family<'_> {
+    pub(crate) fn info(&mut self, name: &'static str, help: &str) -> Family<'_> {
         self.family(MetricType::Info, name, help)
     }
 
     /// Writes a summary metric, with `_count` and `_sum` but no quantiles.
-    pub fn summary(&mut self, name: &'static str, help: &str, count: u64, sum: f64) {
+    pub(crate) fn summary(&mut self, name: &'static str, help: &str, count: u64, sum: f64) {
         let family = self.family(MetricType::Summary, name, help);
         family.page.sample(&format!("{name}_count"), &[], count);
         family.page.sample(&format!("{name}_sum"), &[], sum);
@@ -151,17 +151,17 @@ impl Exposition {
     }
 
     /// Returns the text without the `# EOF` terminator, so that [`Self::resume`] can append to it.
-    pub fn into_open_text(self) -> String {
+    pub(crate) fn into_open_text(self) -> String {
         self.text
     }
 
     /// Continues writing the text from [`Self::into_open_text`].
-    pub fn resume(format: Format, text: String) -> Self {
+    pub(crate) fn resume(format: Format, text: String) -> Self {
         Self { format, text }
     }
 
     /// Returns the finished text.
-    pub fn into_text(mut self) -> String {
+    pub(crate) fn into_text(mut self) -> String {
         if self.format == Format::OpenMetrics {
             self.text.push_str("# EOF\n");
         }
@@ -171,25 +171,25 @@ impl Exposition {
 
 /// A metric family: all series with the same name.
 #[derive(Debug)]
-pub struct Family<'a> {
+pub(crate) struct Family<'a> {
     page: &'a mut Exposition,
     name: &'static str,
 }
 
 impl Family<'_> {
     /// Writes the sample with these labels.
-    pub fn sample(&mut self, labels: &Labels<'_>, value: impl Display) {
+    pub(crate) fn sample(&mut self, labels: &Labels<'_>, value: impl Display) {
         self.page.sample(self.name, labels, value);
     }
 
     /// Writes the family's only sample, which has no labels.
-    pub fn single(mut self, value: impl Display) {
+    pub(crate) fn single(mut self, value: impl Display) {
         self.sample(&[], value);
     }
 }
 
 /// Formats a number; an unknown one is `NaN`.
-pub fn number<T: ToString>(value: Option<T>) -> String {
+pub(crate) fn number<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "NaN".to_owned(), |value| value.to_string())
 }
 

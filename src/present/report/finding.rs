@@ -14,49 +14,46 @@ use crate::publish::event;
 
 /// A finding, with its human-readable summary and advice.
 #[derive(Clone, Debug, Serialize)]
-pub struct FindingReport {
+pub(crate) struct FindingReport {
     /// The code of the check.
-    pub check: &'static str,
+    pub(crate) check: &'static str,
     /// The name of the group.
-    pub group: String,
-    /// The domain of the group.
-    #[serde(skip)]
-    pub domain: String,
+    pub(crate) group: String,
     /// The peer; `null` for a finding about the whole group.
-    pub peer: Option<PeerReport>,
+    pub(crate) peer: Option<PeerReport>,
     /// The verdict. A confirmed or suspected fault remains in effect until there is evidence of recovery.
-    pub verdict: Verdict,
+    pub(crate) verdict: Verdict,
     /// The severity of a fault.
-    pub severity: Severity,
+    pub(crate) severity: Severity,
     /// The measured value that the finding is based on; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub measure: Option<Measure>,
+    pub(crate) measure: Option<Measure>,
     /// The state of the open alert, if the alert is more serious than the latest poll's verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub held: Option<State>,
+    pub(crate) held: Option<State>,
     /// Whether the servers reported the fault, or metawatch observed it.
-    pub basis: Option<Grounds>,
+    pub(crate) basis: Option<Grounds>,
     /// The probable cause.
-    pub cause: Option<Cause>,
+    pub(crate) cause: Option<Cause>,
     /// The results of the follow-up requests, such as `HEALTHZ`, that were sent to diagnose the fault.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub diagnosis: Vec<Diagnosis>,
+    pub(crate) diagnosis: Vec<Diagnosis>,
     /// What to do next.
-    pub advice: Vec<Advice>,
+    pub(crate) advice: Vec<Advice>,
     /// A human-readable one-line summary.
-    pub summary: String,
+    pub(crate) summary: String,
 }
 
 /// The peer that a finding is about.
 #[derive(Clone, Debug, Serialize)]
-pub struct PeerReport {
+pub(crate) struct PeerReport {
     /// The peer ID.
-    pub id: String,
+    pub(crate) id: String,
     /// The server name; `null` if no server ever reported it.
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
     /// The values for the peer's metrics.
     #[serde(skip)]
-    pub numbers: PeerNumbers,
+    pub(crate) numbers: PeerNumbers,
 }
 
 impl FindingReport {
@@ -87,7 +84,6 @@ impl FindingReport {
         Self {
             check: finding.check,
             group: group.key.as_str().to_owned(),
-            domain: group.domain.as_str().to_owned(),
             peer: peer.map(|peer| PeerReport {
                 id: peer.id.as_str().to_owned(),
                 name: peer.name.as_ref().map(|name| name.as_str().to_owned()),
@@ -138,7 +134,7 @@ impl FindingReport {
     }
 
     /// Whether the finding's status is WARNING or CRITICAL.
-    pub fn is_bad(&self) -> bool {
+    pub(crate) fn is_bad(&self) -> bool {
         self.status() >= Status::Warning
     }
 }

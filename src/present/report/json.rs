@@ -9,7 +9,7 @@ use crate::base::name::printable;
 /// # Errors
 ///
 /// If `value` cannot be represented as JSON. All values of this crate can.
-pub fn document<T: Serialize>(value: &T, indented: bool) -> Result<String, serde_json::Error> {
+pub(crate) fn document<T: Serialize>(value: &T, indented: bool) -> Result<String, serde_json::Error> {
     let text = if indented { serde_json::to_string_pretty(value) } else { serde_json::to_string(value) };
     let mut text = escape_hidden(&text?);
     text.push('\n');

@@ -24,7 +24,7 @@ struct EventLine<'a, E> {
 }
 
 /// Returns an event as one line of JSON.
-pub fn as_json(outgoing: &Outgoing) -> Result<String, serde_json::Error> {
+pub(crate) fn as_json(outgoing: &Outgoing) -> Result<String, serde_json::Error> {
     let line = EventLine {
         at: &outgoing.event.timestamp,
         subject: &outgoing.subject,
@@ -36,7 +36,7 @@ pub fn as_json(outgoing: &Outgoing) -> Result<String, serde_json::Error> {
 
 /// Returns a received event as one line of JSON. It is passed on unchanged, including fields that this
 /// version does not know.
-pub fn heard_as_json(subject: &str, raw: &[u8], event: &Event) -> Result<String, serde_json::Error> {
+pub(crate) fn heard_as_json(subject: &str, raw: &[u8], event: &Event) -> Result<String, serde_json::Error> {
     let headers = event.headers(subject);
     let raw: Option<serde_json::Value> = serde_json::from_slice(raw).ok();
     let line = EventLine {
@@ -50,7 +50,7 @@ pub fn heard_as_json(subject: &str, raw: &[u8], event: &Event) -> Result<String,
 
 /// Returns a heartbeat as a line:
 /// `2026-11-22T20:43:42.300Z OK       heartbeat ok: 3 of 3 servers responded; …`
-pub fn heartbeat_as_text(heartbeat: &Heartbeat, style: Style) -> String {
+pub(crate) fn heartbeat_as_text(heartbeat: &Heartbeat, style: Style) -> String {
     let (word, tone) = match heartbeat.status {
         Status::Ok => ("OK", Tone::Good),
         Status::Alerting => ("ALERTING", Tone::Warning),
@@ -66,7 +66,7 @@ pub fn heartbeat_as_text(heartbeat: &Heartbeat, style: Style) -> String {
 }
 
 /// Describes a heartbeat: its time, the watcher that sent it, and its summary.
-pub fn watched_by(heartbeat: &Heartbeat) -> String {
+pub(crate) fn watched_by(heartbeat: &Heartbeat) -> String {
     let others = match heartbeat.watchers {
         0 | 1 => String::new(),
         more => format!(" ({more} watchers running)"),
@@ -77,14 +77,14 @@ pub fn watched_by(heartbeat: &Heartbeat) -> String {
 
 /// Returns an event as a line:
 /// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  s3 is offline …`
-pub fn as_text(event: &Event, style: Style) -> String {
+pub(crate) fn as_text(event: &Event, style: Style) -> String {
     let status = super::Status::of_event(event.reason, event.state, event.severity);
     incident_as_text(&event.timestamp, &ActiveAlert::reported_by(event), &event.summary, status, style)
 }
 
 /// Formats an incident whose event was missed, and that is known only from a heartbeat:
 /// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  since …`
-pub fn missed_as_text(at: &str, incident: &ActiveAlert, style: Style) -> String {
+pub(crate) fn missed_as_text(at: &str, incident: &ActiveAlert, style: Style) -> String {
     let news = match (incident.state, &incident.summary) {
         (State::Resolved, _) => "resolved".to_owned(),
         (State::Suspected | State::Firing, None) => format!("since {}", incident.since),
@@ -98,12 +98,16 @@ pub fn missed_as_text(at: &str, incident: &ActiveAlert, style: Style) -> String 
 }
 
 /// Formats an incident that is known only from a heartbeat as one line of JSON.
-pub fn missed_as_json(at: &str, subject: &str, incident: &ActiveAlert) -> Result<String, serde_json::Error> {
+pub(crate) fn missed_as_json(
+    at: &str,
+    subject: &str,
+    incident: &ActiveAlert,
+) -> Result<String, serde_json::Error> {
     json::document(&serde_json::json!({ "at": at, "subject": subject, "incident": incident }), false)
 }
 
 /// Renders a screen line as text, with its colours and a trailing newline.
-pub fn of_screen(line: &Line, style: Style) -> String {
+pub(crate) fn of_screen(line: &Line, style: Style) -> String {
     let paint =
         |span: &Span| span.tone.map_or_else(|| span.text.clone(), |tone| style.paint(tone, &span.text));
     let mut text: String = line.spans.iter().map(paint).collect();
@@ -112,13 +116,13 @@ pub fn of_screen(line: &Line, style: Style) -> String {
 }
 
 /// Returns ` (system …)`, or nothing if the system is not known.
-pub fn of_system(system: Option<&str>) -> String {
+pub(crate) fn of_system(system: Option<&str>) -> String {
     system.map_or_else(String::new, |system| format!(" (system {})", printable(system)))
 }
 
 /// Returns the warning that no heartbeat has arrived for `lasted`. `since` is the time of the last heartbeat,
 /// if any.
-pub fn quiet(system: Option<&str>, since: Option<Stamp>, lasted: Duration) -> String {
+pub(crate) fn quiet(system: Option<&str>, since: Option<Stamp>, lasted: Duration) -> String {
     let (of, lasted) = (of_system(system), lasted.as_secs());
     match since {
         Some(since) => format!(
@@ -133,13 +137,13 @@ pub fn quiet(system: Option<&str>, since: Option<Stamp>, lasted: Duration) -> St
 }
 
 /// Returns the message that heartbeats have resumed. `formerly` is the previous system ID, if it has changed.
-pub fn back_again(system: Option<&str>, formerly: Option<&str>) -> String {
+pub(crate) fn back_again(system: Option<&str>, formerly: Option<&str>) -> String {
     let formerly = formerly.map_or_else(String::new, |id| format!(", formerly {}", printable(id)));
     format!("heartbeats have resumed{}{formerly}", of_system(system))
 }
 
 /// Returns the warning that another system, or a second active watcher, publishes on the same subjects.
-pub fn other_sender(other_sender: &OtherSender) -> String {
+pub(crate) fn other_sender(other_sender: &OtherSender) -> String {
     match other_sender {
         OtherSender::System { system, other } => {
             let name = |system: &Option<String>| {

@@ -11,20 +11,20 @@ use crate::publish::event;
 
 /// The statistics of a meta group: the values in its events, plus counts of its unhealthy peers.
 #[derive(Clone, Debug, Serialize)]
-pub struct GroupNumbers {
+pub(crate) struct GroupNumbers {
     /// The group's name, leader, size and quorum, in the same form as in alert events.
     #[serde(flatten)]
-    pub numbers: EventGroup,
+    pub(crate) numbers: EventGroup,
     /// How many peers are offline.
-    pub offline: u64,
+    pub(crate) offline: u64,
     /// How many peers are suspected to be offline.
-    pub suspected: u64,
+    pub(crate) suspected: u64,
     /// How many peers did not respond.
-    pub silent: u64,
+    pub(crate) silent: u64,
     /// How many peers respond, but are behind the leader.
-    pub not_current: u64,
+    pub(crate) not_current: u64,
     /// How many operations the slowest peer is behind; `null` if no leader reported a peer list.
-    pub lag: Option<u64>,
+    pub(crate) lag: Option<u64>,
 }
 
 impl GroupNumbers {
@@ -45,23 +45,23 @@ impl GroupNumbers {
 
 /// The values for a peer's metrics.
 #[derive(Clone, Debug)]
-pub struct PeerNumbers {
+pub(crate) struct PeerNumbers {
     /// The name of the peer's meta group.
-    pub group: String,
+    pub(crate) group: String,
     /// The group's domain; empty for none.
-    pub domain: String,
+    pub(crate) domain: String,
     /// The peer ID.
-    pub id: String,
+    pub(crate) id: String,
     /// The server name; `None` if no server ever reported it.
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
     /// The cluster that the peer last responded from; empty if unknown.
-    pub cluster: String,
+    pub(crate) cluster: String,
     /// The META_001 verdict on whether the peer is offline.
-    pub verdict: Verdict,
+    pub(crate) verdict: Verdict,
     /// Whether this peer is the leader, whose peer list is authoritative.
-    pub leader: bool,
+    pub(crate) leader: bool,
     /// The peer's entry in the leader's peer list; `None` without a list, and for the leader itself.
-    pub row: Option<Row>,
+    pub(crate) row: Option<Row>,
 }
 
 impl PeerNumbers {
@@ -81,15 +81,15 @@ impl PeerNumbers {
 
 /// The result of one check for a meta group. For a per-peer check, this is the result of the worst peer.
 #[derive(Clone, Debug)]
-pub struct CheckNumbers {
+pub(crate) struct CheckNumbers {
     /// The code of the check.
-    pub check: &'static str,
+    pub(crate) check: &'static str,
     /// The name of the group.
-    pub group: String,
+    pub(crate) group: String,
     /// The group's domain; empty for none.
-    pub domain: String,
+    pub(crate) domain: String,
     /// The check's verdict; [`Verdict::Unknown`] if the check has no finding for this group.
-    pub verdict: Verdict,
+    pub(crate) verdict: Verdict,
 }
 
 impl CheckNumbers {

@@ -126,7 +126,6 @@ pub(in crate::present) fn finding(
     Some(FindingReport {
         check: check.code,
         group: alert.group.clone(),
-        domain: domain.clone(),
         peer: own.and_then(|own| own.peer).or_else(|| unlisted_peer(alert, &domain)),
         verdict: Verdict::Fault,
         severity: alert.severity,

@@ -19,16 +19,16 @@ const KEYS_MAX: usize = 1_000;
 /// The error for a requested group that no server has reported.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("meta group {name} was not found")]
-pub struct UnknownGroup {
+pub(crate) struct UnknownGroup {
     /// The name that was given with `--group`.
-    pub name: String,
+    pub(crate) name: String,
     /// A hint that lists the existing groups, most similar name first.
-    pub there_are: String,
+    pub(crate) there_are: String,
 }
 
 /// The groups selected by their names or domains. Without any name, all groups are selected.
 #[derive(Clone, Debug, Default)]
-pub struct ChosenGroups {
+pub(crate) struct ChosenGroups {
     names: Vec<String>,
     /// The keys of the groups that have matched a requested name. A group stays selected even if a later poll
     /// misses it.
@@ -37,12 +37,12 @@ pub struct ChosenGroups {
 
 impl ChosenGroups {
     /// Selects groups by these names.
-    pub fn new(names: &[String]) -> Self {
+    pub(crate) fn new(names: &[String]) -> Self {
         Self { names: names.to_vec(), keys: BTreeSet::new() }
     }
 
     /// Returns the requested names; empty if all groups are selected.
-    pub fn names(&self) -> &[String] {
+    pub(crate) fn names(&self) -> &[String] {
         &self.names
     }
 
@@ -51,7 +51,7 @@ impl ChosenGroups {
     /// # Errors
     ///
     /// If a name matches no group and no domain. The matches for the other names are still remembered.
-    pub fn learn(&mut self, step: &Step) -> Result<(), UnknownGroup> {
+    pub(crate) fn learn(&mut self, step: &Step) -> Result<(), UnknownGroup> {
         let mut unknown = Ok(());
         for name in &self.names {
             let is_named = |group: &&GroupView| group.key.as_str() == name || group.domain.as_str() == name;
@@ -66,7 +66,7 @@ impl ChosenGroups {
     }
 
     /// Whether the group with this key is selected.
-    pub fn contains(&self, key: &str) -> bool {
+    pub(crate) fn contains(&self, key: &str) -> bool {
         self.names.is_empty()
             || self.names.iter().any(|name| name == key)
             || self.keys.iter().any(|known| known.as_str() == key)

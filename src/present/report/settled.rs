@@ -13,15 +13,15 @@ use crate::observe::view::{Answer, Contact, Streak};
 use crate::pipeline::Step;
 
 /// How long to keep polling while a verdict is undecided. A silent peer is suspected within this time.
-pub const SETTLED: Duration = Duration::from_millis(2_500);
+pub(crate) const SETTLED: Duration = Duration::from_millis(2_500);
 /// The minimum number of polls before the command gives up and reports a verdict as unknown or suspected.
-pub const EPOCHS_MIN: u32 = 3;
+pub(crate) const EPOCHS_MIN: u32 = 3;
 /// How long to wait for a leader: slightly longer than an election can take.
-pub const ELECTION: Duration = LEADERLESS_MIN.saturating_add(Duration::from_secs(1));
+pub(crate) const ELECTION: Duration = LEADERLESS_MIN.saturating_add(Duration::from_secs(1));
 
 /// Whether another epoch may change the verdicts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum More {
+pub(crate) enum More {
     /// The verdicts are final, or the time limit has passed.
     No,
     /// A verdict is undecided, and may change within a few epochs.
@@ -34,7 +34,7 @@ pub enum More {
 
 /// Tracks a command's epochs, and decides when it can stop polling.
 #[derive(Debug, Default)]
-pub struct Settled {
+pub(crate) struct Settled {
     began: Option<Stamp>,
     /// The time since which every group has had a leader. The wait for verdicts on peers counts from then,
     /// because those verdicts depend on the leader's peer list.
@@ -43,7 +43,7 @@ pub struct Settled {
 
 impl Settled {
     /// Records the result of an epoch, and returns whether to poll again. `epochs` counts the epochs so far.
-    pub fn wants_more(&mut self, step: &Step, opened: Stamp, closed: Stamp, epochs: u32) -> More {
+    pub(crate) fn wants_more(&mut self, step: &Step, opened: Stamp, closed: Stamp, epochs: u32) -> More {
         let verdicts = || step.findings.iter().map(|finding| finding.verdict);
         let settled = |verdict| matches!(verdict, Verdict::Clear | Verdict::Gone | Verdict::Fault);
         // Without any finding there is no evidence: no server has reported a meta group.

@@ -78,7 +78,7 @@ pub(crate) fn display_text<'a>(table: &[(impl ToString, &'a str)], word: &'a str
 }
 
 /// Lists the servers that did not respond, such as `no response from s1, s2 and 8 more`.
-pub fn no_answer(named: &[String], expected: u64, heard: u64) -> String {
+pub(crate) fn no_answer(named: &[String], expected: u64, heard: u64) -> String {
     let more = expected.saturating_sub(heard).saturating_sub(named.len() as u64);
     let more = if more > 0 { format!(" and {} more", thousands(more)) } else { String::new() };
     format!("no response from {}{more}", named.join(", "))
@@ -110,7 +110,7 @@ pub(crate) fn state_of(peer: &PeerView, was_polled: bool, is_leaderless: bool) -
 }
 
 /// Returns how long ago the leader heard from the peer, according to the leader's peer list.
-pub fn contact(peer: &PeerView) -> String {
+pub(crate) fn contact(peer: &PeerView) -> String {
     match (&peer.row, peer.contact) {
         (None, _) => "–".to_owned(),
         (Some(row), Contact::Away(_)) if row.active_ns == 0 => "unknown".to_owned(),
@@ -124,7 +124,7 @@ pub fn contact(peer: &PeerView) -> String {
 
 /// Describes how the other servers see a peer: which of them list it as offline (only if they disagree), and
 /// which have a route to it.
-pub fn opinions(peer: &PeerView) -> String {
+pub(crate) fn opinions(peer: &PeerView) -> String {
     let offline = peer.opinions.iter().filter(|(_, opinion)| *opinion == Opinion::Offline).count();
     let mut parts: Vec<String> = Vec::new();
     if offline > 0 && offline < peer.opinions.len() {

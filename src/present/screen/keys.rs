@@ -2,7 +2,7 @@
 
 /// A key press that the live view may handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Key {
+pub(crate) enum Key {
     /// A character.
     Char(char),
     /// One line up.
@@ -25,7 +25,7 @@ pub enum Key {
 
 /// The order of peers and groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Sort {
+pub(crate) enum Sort {
     /// The worst first.
     #[default]
     Worst,
@@ -37,7 +37,7 @@ pub enum Sort {
 
 impl Sort {
     /// Returns the name of the sort order, as shown in the footer.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Worst => "worst",
             Self::Name => "name",
@@ -56,24 +56,24 @@ impl Sort {
 
 /// The display settings that the user can change with keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Controls {
+pub(crate) struct Controls {
     /// The sort order.
-    pub sort: Sort,
+    pub(crate) sort: Sort,
     /// Whether to hide what is known to be healthy.
-    pub only_problems: bool,
+    pub(crate) only_problems: bool,
     /// Whether to show every incident with its reasons and advice, even if there is little room.
-    pub details: bool,
+    pub(crate) details: bool,
     /// Whether the screen is paused.
-    pub paused: bool,
+    pub(crate) paused: bool,
     /// Whether the help is shown.
-    pub help: bool,
+    pub(crate) help: bool,
     /// The first line of the body that is shown.
-    pub scroll: usize,
+    pub(crate) scroll: usize,
 }
 
 /// The effect of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reaction {
+pub(crate) enum Reaction {
     /// The screen has changed.
     Redraw,
     /// The key had no effect.
@@ -84,7 +84,7 @@ pub enum Reaction {
 
 impl Controls {
     /// Handles a key. The body has `extent` lines, of which `room` fit on the screen.
-    pub fn press(&mut self, key: Key, room: usize, extent: usize) -> Reaction {
+    pub(crate) fn press(&mut self, key: Key, room: usize, extent: usize) -> Reaction {
         let before = *self;
         let last = extent.saturating_sub(room);
         // Clamp the scroll position, because the content may have become shorter since the last key press.

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 /// # Errors
 ///
 /// A message that says what to write instead.
-pub fn listen_address(text: &str) -> Result<SocketAddr, String> {
+pub(crate) fn listen_address(text: &str) -> Result<SocketAddr, String> {
     let port = |text: &str| text.parse::<u16>().ok();
     let digits = text.strip_prefix(':').unwrap_or(text);
     if let Some(port) = port(digits) {
@@ -26,7 +26,7 @@ pub fn listen_address(text: &str) -> Result<SocketAddr, String> {
 /// # Errors
 ///
 /// A message that says what to write instead.
-pub fn host_name(text: &str) -> Result<String, String> {
+pub(crate) fn host_name(text: &str) -> Result<String, String> {
     let fits = |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
     if text.is_empty() || text.len() > 253 || !text.chars().all(fits) {
         return Err("expected a host name without a port, like metawatch.example.org".to_owned());
@@ -51,7 +51,7 @@ pub(crate) fn may_read_status(peer: IpAddr, listen: IpAddr, names: &[String]) ->
 /// This prevents DNS rebinding, in which a hostile website points its own name at our address. The browser
 /// still sends that name as `Host`, so we accept only IP addresses, `localhost` and the names given with
 /// `--listen-host`.
-pub fn is_our_host(host: &str, names: &[String]) -> bool {
+pub(crate) fn is_our_host(host: &str, names: &[String]) -> bool {
     let bare = match host.strip_prefix('[') {
         Some(rest) => {
             let Some((address, port)) = rest.split_once(']') else { return false };

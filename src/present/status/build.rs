@@ -27,23 +27,23 @@ const NOT_POLLED: &str = "not polled";
 
 /// The inputs for building a status, other than the epoch's result.
 #[derive(Clone, Copy, Debug)]
-pub struct StatusContext<'a> {
+pub(crate) struct StatusContext<'a> {
     /// The current alerts.
-    pub alerts: &'a AlertTable,
+    pub(crate) alerts: &'a AlertTable,
     /// The most recent events.
-    pub recent: &'a RecentEvents,
+    pub(crate) recent: &'a RecentEvents,
     /// The counts of polls and replies since this watcher started.
-    pub totals: &'a Totals,
+    pub(crate) totals: &'a Totals,
     /// The identity of this watcher.
-    pub monitor: &'a Monitor,
+    pub(crate) monitor: &'a Monitor,
     /// When this watcher started.
-    pub since: Stamp,
+    pub(crate) since: Stamp,
     /// The id of the system, once known.
-    pub system: Option<&'a str>,
+    pub(crate) system: Option<&'a str>,
     /// The connection and authentication flags to add to suggested `nats` CLI commands.
-    pub login: &'a str,
+    pub(crate) login: &'a str,
     /// The size limits of the status.
-    pub limits: Limits,
+    pub(crate) limits: Limits,
 }
 
 impl SystemStatus {
@@ -61,7 +61,7 @@ impl SystemStatus {
 
     /// Returns a copy without the meta groups that are known to be healthy. `counts` still includes them.
     #[must_use]
-    pub fn only_problems(&self) -> Self {
+    pub(crate) fn only_problems(&self) -> Self {
         let mut status = self.clone();
         status.groups.retain(|group| group.status != Status::Ok);
         status

@@ -25,7 +25,7 @@ pub(crate) fn write(page: &mut Exposition, numbers: Option<&Numbers>, version: &
 }
 
 /// Appends `metawatch_ready`, which is evaluated for each scrape, and finishes the metrics text.
-pub fn whole(page: &str, ready: bool, format: Format) -> String {
+pub(crate) fn whole(page: &str, ready: bool, format: Format) -> String {
     let mut page = Exposition::resume(format, page.to_owned());
     let help = "Whether this watcher is ready: it can reach the servers, or is a standby for a watcher that \
         can. Same as /readyz.";

@@ -20,81 +20,81 @@ use crate::present::assessment::{Assessment, Status};
 use crate::present::report::numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
 
 /// The maximum number of groups that get their own series.
-pub const GROUPS_MAX: usize = 200;
+pub(crate) const GROUPS_MAX: usize = 200;
 /// The maximum number of peers, across all groups, that get their own series.
-pub const PEERS_MAX: usize = 2_000;
+pub(crate) const PEERS_MAX: usize = 2_000;
 
 /// The metric values of a watcher and the system that it monitors.
 #[derive(Clone, Debug)]
-pub struct Numbers {
+pub(crate) struct Numbers {
     /// The identity of the watcher.
-    pub monitor: Monitor,
+    pub(crate) monitor: Monitor,
     /// When the watcher started.
-    pub since: Stamp,
+    pub(crate) since: Stamp,
     /// The id of the system, once known.
-    pub system: Option<String>,
+    pub(crate) system: Option<String>,
     /// The configured time between two epochs.
-    pub interval: Duration,
+    pub(crate) interval: Duration,
     /// The watcher's role, which is one of [`ROLES`].
-    pub role: &'static str,
+    pub(crate) role: &'static str,
     /// The counts of polls and replies since the watcher started.
-    pub totals: Totals,
+    pub(crate) totals: Totals,
     /// The total duration of all epochs.
-    pub epochs_took: Duration,
+    pub(crate) epochs_took: Duration,
     /// The end time of the last poll that finished normally with usable data.
-    pub complete: Option<Stamp>,
+    pub(crate) complete: Option<Stamp>,
     /// How often the NATS connection that polls the servers has reconnected.
-    pub reconnects: u64,
+    pub(crate) reconnects: u64,
     /// The statistics about publishing alert events.
-    pub publishing: PublishingStatus,
+    pub(crate) publishing: PublishingStatus,
     /// Counts of dropped data other than alert events, by kind. Kinds with a count of zero are included.
-    pub losses: Vec<(&'static str, u64)>,
+    pub(crate) losses: Vec<(&'static str, u64)>,
     /// The results of the last epoch; `None` before the first epoch, and for a watcher that doesn't poll.
-    pub seen: Option<Seen>,
+    pub(crate) seen: Option<Seen>,
 }
 
 /// The roles of a watcher: all values of [`PublishingStatus::role`].
-pub const ROLES: [&str; 5] = ["active", "standby", "reserve", "taking_over", "joining"];
+pub(crate) const ROLES: [&str; 5] = ["active", "standby", "reserve", "taking_over", "joining"];
 
 /// The metric values from one epoch.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub(crate) struct Seen {
     /// The overall verdict.
-    pub status: Status,
+    pub(crate) status: Status,
     /// The total counts, including groups and peers without their own series.
-    pub counts: Counts,
+    pub(crate) counts: Counts,
     /// How many servers responded in the epoch.
-    pub heard: u64,
+    pub(crate) heard: u64,
     /// How many servers should have responded.
-    pub expected: u64,
+    pub(crate) expected: u64,
     /// The duration of the epoch.
-    pub took: Duration,
+    pub(crate) took: Duration,
     /// When the epoch ended.
-    pub closed: Stamp,
+    pub(crate) closed: Stamp,
     /// The number of open incidents by check, severity and state. All possible combinations are included.
-    pub incidents: Vec<(&'static str, Severity, State, u64)>,
+    pub(crate) incidents: Vec<(&'static str, Severity, State, u64)>,
     /// The groups, ordered by name.
-    pub groups: Vec<GroupSeries>,
+    pub(crate) groups: Vec<GroupSeries>,
     /// The results of the checks for the groups.
-    pub checks: Vec<CheckNumbers>,
+    pub(crate) checks: Vec<CheckNumbers>,
     /// The peers, ordered by group and id.
-    pub peers: Vec<PeerNumbers>,
+    pub(crate) peers: Vec<PeerNumbers>,
     /// The number of groups omitted because of [`GROUPS_MAX`].
-    pub groups_left_out: u64,
+    pub(crate) groups_left_out: u64,
     /// The number of peers without their own series, because of [`PEERS_MAX`] or because their group was
     /// omitted.
-    pub peers_left_out: u64,
+    pub(crate) peers_left_out: u64,
 }
 
 /// The metric values of a meta group.
 #[derive(Clone, Debug)]
-pub struct GroupSeries {
+pub(crate) struct GroupSeries {
     /// The statistics that also appear in events and reports.
-    pub numbers: GroupNumbers,
+    pub(crate) numbers: GroupNumbers,
     /// The worst status of the group and its peers.
-    pub status: Status,
+    pub(crate) status: Status,
     /// How often the group's leader has changed.
-    pub leader_changes: u64,
+    pub(crate) leader_changes: u64,
 }
 
 impl Seen {
@@ -160,13 +160,13 @@ fn incidents(open: &[&Alert]) -> Vec<(&'static str, Severity, State, u64)> {
 
 /// Counts how often the leader of each group has changed. A time without a leader does not count as a change.
 #[derive(Clone, Debug, Default)]
-pub struct LeaderChanges {
+pub(crate) struct LeaderChanges {
     counts: BTreeMap<Name, u64>,
 }
 
 impl LeaderChanges {
     /// Counts the leader changes in an epoch, and forgets groups that have disappeared.
-    pub fn take(&mut self, view: &ClusterView) {
+    pub(crate) fn take(&mut self, view: &ClusterView) {
         if !view.epoch.informative {
             return;
         }

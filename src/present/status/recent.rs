@@ -9,42 +9,42 @@ use crate::observe::epoch::Counts;
 use crate::observe::view::EpochFacts;
 
 /// How many events are remembered.
-pub const RECENT_MAX: usize = 30;
+pub(crate) const RECENT_MAX: usize = 30;
 
 /// A recent event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct RecentEvent {
+pub(crate) struct RecentEvent {
     /// The time of the event. RFC 3339, UTC.
-    pub at: String,
+    pub(crate) at: String,
     /// The code of the check.
-    pub check: String,
+    pub(crate) check: String,
     /// The name of the group.
-    pub group: String,
+    pub(crate) group: String,
     /// The name of the peer; `_` for a whole group.
-    pub name: String,
+    pub(crate) name: String,
     /// The state of the incident after this event.
-    pub state: State,
+    pub(crate) state: State,
     /// The reason for the event.
-    pub reason: Reason,
+    pub(crate) reason: Reason,
     /// The severity of the event.
-    pub severity: Severity,
+    pub(crate) severity: Severity,
     /// The id of the incident.
-    pub incident: String,
+    pub(crate) incident: String,
     /// The number of the event within the incident.
-    pub seq: u64,
+    pub(crate) seq: u64,
     /// A human-readable one-line summary.
-    pub summary: String,
+    pub(crate) summary: String,
 }
 
 /// A watcher's most recent events, up to [`RECENT_MAX`].
 #[derive(Clone, Debug, Default)]
-pub struct RecentEvents {
+pub(crate) struct RecentEvents {
     events: VecDeque<RecentEvent>,
 }
 
 impl RecentEvents {
     /// Adds a new event.
-    pub fn take(&mut self, event: &Event) {
+    pub(crate) fn take(&mut self, event: &Event) {
         let peer = event.peer.as_ref();
         self.events.truncate(RECENT_MAX - 1);
         self.events.push_front(RecentEvent {
@@ -63,44 +63,44 @@ impl RecentEvents {
 
     /// Returns a copy with only the events of the `wanted` groups.
     #[must_use]
-    pub fn of_groups(&self, wanted: impl Fn(&str) -> bool) -> Self {
+    pub(crate) fn of_groups(&self, wanted: impl Fn(&str) -> bool) -> Self {
         Self { events: self.events.iter().filter(|event| wanted(&event.group)).cloned().collect() }
     }
 
     /// Returns the events, the newest first.
-    pub fn iter(&self) -> impl Iterator<Item = &RecentEvent> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &RecentEvent> {
         self.events.iter()
     }
 }
 
 /// The counts of epochs (polls) and server replies since the watcher started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Totals {
+pub(crate) struct Totals {
     /// The total number of epochs.
-    pub epochs: u64,
+    pub(crate) epochs: u64,
     /// Epochs that yielded no information about the system.
-    pub blind_epochs: u64,
+    pub(crate) blind_epochs: u64,
     /// Epochs that finished normally with usable data, even if some servers did not respond.
-    pub complete_epochs: u64,
+    pub(crate) complete_epochs: u64,
     /// Replies that were used.
-    pub replies: u64,
+    pub(crate) replies: u64,
     /// Replies that arrived after their poll had ended.
-    pub late: u64,
+    pub(crate) late: u64,
     /// Replies that could not be read.
-    pub rejected: u64,
+    pub(crate) rejected: u64,
     /// Replies that arrived twice.
-    pub duplicate: u64,
+    pub(crate) duplicate: u64,
     /// Replies that contradict another reply from the same server.
-    pub conflicting: u64,
+    pub(crate) conflicting: u64,
     /// Messages that were not requested.
-    pub unexpected: u64,
+    pub(crate) unexpected: u64,
     /// Replies and server events that were dropped because a limit was exceeded.
-    pub dropped: u64,
+    pub(crate) dropped: u64,
 }
 
 impl Totals {
     /// Adds an epoch's counts to the totals.
-    pub fn take(&mut self, epoch: &EpochFacts) {
+    pub(crate) fn take(&mut self, epoch: &EpochFacts) {
         let Counts { rejected, late, duplicate, conflicting, unexpected, dropped, announcements_dropped } =
             epoch.counts;
         self.epochs += 1;

@@ -10,21 +10,21 @@ use crate::base::stamp::human_duration;
 
 /// A watcher counts as stuck if its main loop hasn't run for this long. The loop normally runs every few
 /// seconds or more often.
-pub const STALLED: Duration = Duration::from_secs(30);
+pub(crate) const STALLED: Duration = Duration::from_secs(30);
 /// A watcher whose last complete epoch is older than this many intervals is not ready.
-pub const INTERVALS: u32 = crate::base::rules::GAP_INTERVALS;
+pub(crate) const INTERVALS: u32 = crate::base::rules::GAP_INTERVALS;
 
 /// The health data that a watcher reports each time its main loop runs.
 #[derive(Clone, Copy, Debug)]
-pub struct Vitals {
+pub(crate) struct Vitals {
     /// The configured time between two epochs.
-    pub interval: Duration,
+    pub(crate) interval: Duration,
     /// How long ago the last complete epoch ended; `None` if there was none.
-    pub complete: Option<Duration>,
+    pub(crate) complete: Option<Duration>,
     /// Whether another watcher is active, and this watcher is a standby or a reserve.
-    pub follows: bool,
+    pub(crate) follows: bool,
     /// Whether an epoch has failed to finish, so that the watcher is no longer monitoring.
-    pub stuck: bool,
+    pub(crate) stuck: bool,
 }
 
 /// Checks the watcher's liveness. `age` is the time since its main loop produced `vitals`, which is `None`
@@ -33,7 +33,7 @@ pub struct Vitals {
 /// # Errors
 ///
 /// A human-readable reason, if the main loop or an epoch is stuck.
-pub fn health(vitals: Option<&Vitals>, age: Duration) -> Result<(), String> {
+pub(crate) fn health(vitals: Option<&Vitals>, age: Duration) -> Result<(), String> {
     match vitals {
         Some(_) if age > STALLED => {
             Err(format!("the watcher is stuck and has made no progress for {}", human_duration(age)))
@@ -51,7 +51,7 @@ pub fn health(vitals: Option<&Vitals>, age: Duration) -> Result<(), String> {
 ///
 /// A human-readable reason, if the watcher is unhealthy, or if it has no recent complete epoch and isn't
 /// standing by for an active watcher.
-pub fn readiness(vitals: Option<&Vitals>, age: Duration) -> Result<(), String> {
+pub(crate) fn readiness(vitals: Option<&Vitals>, age: Duration) -> Result<(), String> {
     health(vitals, age)?;
     let Some(Vitals { interval, complete, follows, .. }) = vitals else {
         return Err("no server has been reached yet".to_owned());

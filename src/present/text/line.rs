@@ -5,55 +5,55 @@ use crate::base::name::printable;
 
 /// A part of a line that has a single colour.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Span {
+pub(crate) struct Span {
     /// The text. It contains only visible characters.
-    pub text: String,
+    pub(crate) text: String,
     /// The colour of the text; `None` for the default colour.
-    pub tone: Option<Tone>,
+    pub(crate) tone: Option<Tone>,
 }
 
 /// A line of styled text, without a trailing newline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Line {
+pub(crate) struct Line {
     /// The spans, from left to right.
-    pub spans: Vec<Span>,
+    pub(crate) spans: Vec<Span>,
 }
 
 impl Line {
     /// Creates a line without a colour.
-    pub fn plain(text: &str) -> Self {
+    pub(crate) fn plain(text: &str) -> Self {
         let mut line = Self::default();
         line.push(None, text);
         line
     }
 
     /// Creates a line in one colour.
-    pub fn toned(tone: impl Into<Tone>, text: &str) -> Self {
+    pub(crate) fn toned(tone: impl Into<Tone>, text: &str) -> Self {
         let mut line = Self::default();
         line.push(Some(tone.into()), text);
         line
     }
 
     /// Appends a span. Characters that could affect a terminal are escaped.
-    pub fn push(&mut self, tone: Option<Tone>, text: &str) {
+    pub(crate) fn push(&mut self, tone: Option<Tone>, text: &str) {
         if !text.is_empty() {
             self.spans.push(Span { text: printable(text).into_owned(), tone });
         }
     }
 
     /// Returns how many columns the line takes.
-    pub fn width(&self) -> usize {
+    pub(crate) fn width(&self) -> usize {
         self.spans.iter().map(|span| width(&span.text)).sum()
     }
 
     /// Returns the text without colours.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         self.spans.iter().map(|span| span.text.as_str()).collect()
     }
 
     /// Cuts the line to at most this many columns. If something is cut, the line ends with `…`.
     #[must_use]
-    pub fn cut(mut self, columns: usize) -> Self {
+    pub(crate) fn cut(mut self, columns: usize) -> Self {
         if self.width() <= columns {
             return self;
         }

@@ -9,13 +9,13 @@ use crate::present::assessment::Status;
 
 /// Whether text is coloured with escape codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Style {
+pub(crate) struct Style {
     color: bool,
 }
 
 /// The semantic role of some text, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tone {
+pub(crate) enum Tone {
     /// A healthy state.
     Good,
     /// A warning.
@@ -55,12 +55,12 @@ impl From<Verdict> for Tone {
 
 impl Style {
     /// Creates a style with or without colours.
-    pub fn new(color: bool) -> Self {
+    pub(crate) fn new(color: bool) -> Self {
         Self { color }
     }
 
     /// Returns `text` in the colour of `tone`.
-    pub fn paint(self, tone: impl Into<Tone>, text: &str) -> String {
+    pub(crate) fn paint(self, tone: impl Into<Tone>, text: &str) -> String {
         if !self.color || text.is_empty() {
             return text.to_owned();
         }
@@ -77,12 +77,12 @@ impl Style {
 }
 
 /// Returns how many columns `text` takes on a terminal.
-pub fn width(text: &str) -> usize {
+pub(crate) fn width(text: &str) -> usize {
     text.width()
 }
 
 /// Wraps `text` to `columns`. Longer words aren't broken, and colour codes don't count towards the width.
-pub fn wrapped(text: &str, columns: usize) -> Vec<String> {
+pub(crate) fn wrapped(text: &str, columns: usize) -> Vec<String> {
     wrapped_after(text, columns, columns)
 }
 
@@ -130,7 +130,7 @@ const LABEL_MAX: usize = 12;
 
 /// Wraps the lines of a report to at most this many columns. Continuation lines are aligned with the text
 /// after the label.
-pub fn folded(report: &str, columns: usize) -> String {
+pub(crate) fn folded(report: &str, columns: usize) -> String {
     let mut text = String::new();
     for line in report.lines() {
         let shown = without_codes(line);
@@ -166,7 +166,7 @@ fn without_codes(text: &str) -> String {
 }
 
 /// Formats a duration with at most two units, such as `3m05s`.
-pub fn ago(duration: Duration) -> String {
+pub(crate) fn ago(duration: Duration) -> String {
     let (seconds, millis) = (duration.as_secs(), duration.subsec_millis());
     match seconds {
         0 => format!("{millis}ms"),
@@ -180,25 +180,25 @@ pub fn ago(duration: Duration) -> String {
 
 /// A cell of a table: its text and its colour.
 #[derive(Clone, Debug)]
-pub struct Cell {
+pub(crate) struct Cell {
     text: String,
     tone: Option<Tone>,
 }
 
 impl Cell {
     /// Creates a cell without a colour.
-    pub fn plain(text: impl Into<String>) -> Self {
+    pub(crate) fn plain(text: impl Into<String>) -> Self {
         Self { text: text.into(), tone: None }
     }
 
     /// Creates a cell with a colour.
-    pub fn toned(tone: impl Into<Tone>, text: impl Into<String>) -> Self {
+    pub(crate) fn toned(tone: impl Into<Tone>, text: impl Into<String>) -> Self {
         Self { text: text.into(), tone: Some(tone.into()) }
     }
 }
 
 /// Formats rows of cells as aligned lines, each starting with `indent`.
-pub fn columns(rows: &[Vec<Cell>], indent: &str, style: Style) -> String {
+pub(crate) fn columns(rows: &[Vec<Cell>], indent: &str, style: Style) -> String {
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let widths: Vec<usize> = (0..count)
         .map(|column| {

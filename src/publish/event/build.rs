@@ -24,23 +24,23 @@ use crate::observe::view::{
 };
 
 /// The inputs that are shared by all events built from one poll (epoch).
-pub struct EventContext<'a> {
+pub(crate) struct EventContext<'a> {
     /// What is remembered about the servers.
-    pub history: &'a History,
+    pub(crate) history: &'a History,
     /// The merged view of all meta groups.
-    pub view: &'a ClusterView,
+    pub(crate) view: &'a ClusterView,
     /// The findings for `view`.
-    pub findings: &'a [Finding],
+    pub(crate) findings: &'a [Finding],
     /// The number of online peers and tolerable failures in each group that has an event, by group key.
-    pub impacts: BTreeMap<Name, Impact>,
+    pub(crate) impacts: BTreeMap<Name, Impact>,
     /// The ID of the system, if known.
-    pub system: Option<&'a str>,
+    pub(crate) system: Option<&'a str>,
     /// The identity of this watcher.
-    pub monitor: &'a Monitor,
+    pub(crate) monitor: &'a Monitor,
     /// The prefix of the subjects.
-    pub prefix: &'a str,
+    pub(crate) prefix: &'a str,
     /// The time of the events: the end of the epoch, or later if they result from a follow-up response.
-    pub now: Stamp,
+    pub(crate) now: Stamp,
 }
 
 /// Builds the event for an alert transition. Returns `None` if its check is unknown, or if its finding is
@@ -371,7 +371,7 @@ fn left_out(group: &GroupView, peer: Option<&PeerView>, view: &ClusterView) -> B
 }
 
 /// Returns the `group` field of an event.
-pub fn event_group(group: &GroupView, impact: Impact) -> EventGroup {
+pub(crate) fn event_group(group: &GroupView, impact: Impact) -> EventGroup {
     EventGroup {
         name: text(&group.key),
         domain: text(&group.domain),

@@ -8,11 +8,11 @@ use crate::message::Advice;
 
 /// The headline and advice for a finding, for status reports that have no alert event to take them from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Explained {
+pub(crate) struct Explained {
     /// What is wrong, without the group's peer counts: `s3 is offline (stopped)`.
-    pub headline: String,
+    pub(crate) headline: String,
     /// What to do next.
-    pub advice: Vec<Advice>,
+    pub(crate) advice: Vec<Advice>,
 }
 
 /// Returns the headline and advice for a confirmed or suspected fault, or `None` for any other verdict.

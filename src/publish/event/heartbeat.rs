@@ -6,25 +6,19 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use super::build::{event_epoch, event_group};
 use super::summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX};
+use crate::base::code;
 use crate::base::name::Name;
-use crate::base::rejection::Rejection;
 use crate::base::stamp::millis;
-use crate::base::{code, if_known};
 use crate::decide::alert::{Alert, AlertTable, Identity};
 use crate::decide::check::{self, Finding, Verdict};
-use crate::message::{
-    ActiveAlert, Event, EventEpoch, EventGroup, Heartbeat, LIST_MAX, Monitor, NOTES_MAX, Severity, State,
-    Status,
-};
+use crate::message::{ActiveAlert, Heartbeat, LIST_MAX, Monitor, NOTES_MAX, Severity, State, Status};
 use crate::observe::view::{ClusterView, GroupView};
 
 impl ActiveAlert {
     /// Creates the entry that lists an open alert in a heartbeat.
-    pub fn of(alert: &Alert) -> Self {
+    pub(crate) fn of(alert: &Alert) -> Self {
         Self {
             check: alert.identity.check.to_owned(),
             group: alert.identity.group.as_str().to_owned(),
@@ -43,7 +37,7 @@ impl ActiveAlert {
 }
 
 /// Returns the overall result of the last epoch. `Ok` needs positive evidence that every peer is healthy.
-pub fn status(view: &ClusterView, findings: &[Finding], table: &AlertTable) -> Status {
+pub(crate) fn status(view: &ClusterView, findings: &[Finding], table: &AlertTable) -> Status {
     if !view.epoch.informative || view.groups.is_empty() {
         return Status::Unknown;
     }
@@ -68,7 +62,7 @@ fn is_calm(view: &ClusterView, findings: &[Finding], table: &AlertTable) -> bool
 
 impl Heartbeat {
     /// Creates the heartbeat of an epoch. The daemon adds what it knows about deliveries and other watchers.
-    pub fn new(
+    pub(crate) fn new(
         view: &ClusterView,
         findings: &[Finding],
         table: &AlertTable,
@@ -116,7 +110,7 @@ impl Heartbeat {
 }
 
 /// Returns the open alerts, the most important first: firing, critical, a lost quorum, whole groups.
-pub fn worst_first(table: &AlertTable) -> Vec<&Alert> {
+pub(crate) fn worst_first(table: &AlertTable) -> Vec<&Alert> {
     let mut alerts: Vec<&Alert> = table.active().collect();
     let rank = |alert: &Alert| {
         let Identity { check, peer, .. } = &alert.identity;

@@ -17,7 +17,7 @@ use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView};
 /// The meta groups, peers and servers seen in one poll, ready to be printed as JSON. Unknown values are
 /// `null`.
 #[derive(Clone, Debug, Serialize)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     v: u32,
     epoch: SnapshotEpoch,
     groups: Vec<SnapshotGroup>,
@@ -103,14 +103,7 @@ struct SnapshotServer {
 }
 
 impl Snapshot {
-    /// Creates the snapshot of a view and its findings.
-    pub fn new(view: &ClusterView, findings: &[Finding], monitor: &Monitor) -> Self {
-        Self::of_groups(view.groups.iter(), view, findings, &AlertTable::default(), monitor, |finding| {
-            finding.verdict
-        })
-    }
-
-    /// Creates a snapshot of only these groups. `verdict` returns the verdict to show for a finding.
+    /// Creates a snapshot of these groups. `verdict` returns the verdict to show for a finding.
     pub(crate) fn of_groups<'a>(
         groups: impl Iterator<Item = &'a GroupView>,
         view: &ClusterView,
@@ -182,7 +175,7 @@ fn conditions(findings: &[Finding]) -> Vec<SnapshotCondition> {
 }
 
 /// Returns the JSON value for a server's role in JetStream.
-pub fn part(part: Part) -> &'static str {
+pub(crate) fn part(part: Part) -> &'static str {
     match part {
         Part::Member => "member",
         Part::Standalone => "standalone",

@@ -299,7 +299,7 @@ pub(super) fn condition(check: &Check, subject: &str, result: Option<&Finding>) 
 }
 
 /// Returns the phrase with which a check describes a healthy peer or group, such as `s3 is healthy`.
-pub fn well(check: &Check, subject: &str) -> String {
+pub(crate) fn well(check: &Check, subject: &str) -> String {
     check.well.replace("{}", subject)
 }
 
@@ -479,12 +479,12 @@ fn group_phrases(
 }
 
 /// If there are more groups than this, summaries give totals and name only the worst groups.
-pub const GROUPS_NAMED_MAX: usize = 4;
+pub(crate) const GROUPS_NAMED_MAX: usize = 4;
 /// How many of the worst groups a summary names when there are too many groups to name them all.
-pub const WORST_NAMED_MAX: usize = 3;
+pub(crate) const WORST_NAMED_MAX: usize = 3;
 
 /// Returns totals such as `1,112 groups, 9,999 of 10,001 servers responded`.
-pub fn sums(groups: usize, epoch: &EpochFacts) -> String {
+pub(crate) fn sums(groups: usize, epoch: &EpochFacts) -> String {
     let number = |number: usize| thousands(number as u64);
     format!(
         "{} groups, {} of {} servers responded",
@@ -495,7 +495,7 @@ pub fn sums(groups: usize, epoch: &EpochFacts) -> String {
 }
 
 /// Returns text such as `1 more has a problem`, for the unhealthy groups that a summary doesn't name.
-pub fn more_unwell(more: u64) -> String {
+pub(crate) fn more_unwell(more: u64) -> String {
     if more == 1 {
         "1 more has a problem".to_owned()
     } else {
@@ -504,7 +504,7 @@ pub fn more_unwell(more: u64) -> String {
 }
 
 /// Explains why there is no complete peer list from which to count the online peers.
-pub fn without_a_list(group: &GroupView) -> String {
+pub(crate) fn without_a_list(group: &GroupView) -> String {
     if group.authority.is_some() {
         return "the leader's peer list is incomplete".to_owned();
     }
@@ -552,7 +552,7 @@ impl PeerCounts {
 }
 
 /// Returns text such as `2 of 3 peers online, one more failure would take down the JetStream API`.
-pub fn peers_online(group: &GroupView, impact: Impact) -> String {
+pub(crate) fn peers_online(group: &GroupView, impact: Impact) -> String {
     if impact.failures_left > Some(0) && counts_silent_peer(group, impact) {
         return format!("{}, but only {} responding", peers_online_briefly(group, impact), group.answering);
     }

@@ -21,7 +21,7 @@ fn truncate_to(event: &mut Event, limit: usize) {
 
 /// Whether an event or heartbeat had to be shortened to fit the server's `max_payload`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fit {
+pub(crate) enum Fit {
     /// The message fits unchanged.
     Whole,
     /// Some parts were left out.
@@ -40,7 +40,7 @@ const SUMMARY_SHORT: usize = 80;
 /// which covers the payload and the headers (nats-server, `client.go`, `processInboundMsg`). First the lists
 /// are truncated. Then the headers that repeat the event are left out, then the evidence, the cause and a
 /// part of the summary, and finally the impact, the other context and a warning against restarting.
-pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
+pub(crate) fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
     if message_bytes(outgoing) <= limit {
         return Fit::Whole;
     }
@@ -88,7 +88,7 @@ fn message_bytes(outgoing: &Outgoing) -> usize {
 }
 
 /// Returns the size of headers on the wire: the line `NATS/1.0`, one line for each, and an empty one.
-pub fn header_bytes<'a>(headers: impl Iterator<Item = (&'static str, &'a str)>) -> usize {
+pub(crate) fn header_bytes<'a>(headers: impl Iterator<Item = (&'static str, &'a str)>) -> usize {
     headers.map(|(name, value)| name.len() + value.len() + 4).sum::<usize>() + 12
 }
 

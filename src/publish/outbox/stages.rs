@@ -6,7 +6,7 @@ use crate::base::stamp::Stamp;
 
 /// How far an event's delivery has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// The event may not be published until the state file and the other watchers have it.
     Held,
     /// The event is ready to be published.

@@ -13,13 +13,13 @@ use crate::shell::nats::config::Secret;
 
 /// The flags of `metawatch forward`.
 #[derive(Clone, Debug, Args)]
-pub struct ForwardFlags {
+pub(crate) struct ForwardFlags {
     /// Send to this Alertmanager; repeat it for every member of an Alertmanager cluster
     #[arg(long = "alertmanager", env = "METAWATCH_ALERTMANAGER", hide_env_values = true, value_name = "URL")]
-    pub alertmanagers: Vec<Secret>,
+    pub(crate) alertmanagers: Vec<Secret>,
     /// Send to this webhook; env://NAME and file://PATH keep its address secret; may be repeated
     #[arg(long = "webhook", env = "METAWATCH_WEBHOOK", hide_env_values = true, value_name = "URL")]
-    pub webhooks: Vec<Secret>,
+    pub(crate) webhooks: Vec<Secret>,
     /// Send this header to webhooks, as in 'Authorization: Bearer env://NAME'; file://PATH is read for every request
     #[arg(
         long = "webhook-header",
@@ -27,34 +27,34 @@ pub struct ForwardFlags {
         hide_env_values = true,
         value_name = "HEADER"
     )]
-    pub webhook_headers: Vec<Secret>,
+    pub(crate) webhook_headers: Vec<Secret>,
     /// Send this header to Alertmanagers, in the same format
     #[arg(long = "alertmanager-header", env = "METAWATCH_ALERTMANAGER_HEADER", hide_env_values = true)]
     #[arg(value_name = "HEADER")]
-    pub alertmanager_headers: Vec<Secret>,
+    pub(crate) alertmanager_headers: Vec<Secret>,
     /// Additional CA certificates to trust for receivers, PEM
     #[arg(long, env = "METAWATCH_RECEIVER_TLSCA", hide_env_values = true, value_name = "FILE")]
-    pub receiver_tlsca: Option<PathBuf>,
+    pub(crate) receiver_tlsca: Option<PathBuf>,
     /// Forward only firing alerts and their resolutions, not suspected ones
     #[arg(long, env = "METAWATCH_ONLY_FIRING", hide_env_values = true)]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
-    pub only_firing: bool,
+    pub(crate) only_firing: bool,
     /// How long alerts stay open after the watchers' heartbeats stop. They are then resolved as "not confirmed",
     /// and only MetawatchQuiet stays open
     #[arg(long, env = "METAWATCH_KEEP", hide_env_values = true, value_name = "DURATION")]
     #[arg(default_value = "1h", value_parser = values::positive)]
-    pub keep: Duration,
+    pub(crate) keep: Duration,
     /// File that keeps undelivered events and open alerts across restarts; `none` keeps them in memory only
     /// [default: a file under $STATE_DIRECTORY, else $XDG_STATE_HOME, else ~/.local/state]
     #[arg(long, env = "METAWATCH_FORWARD_STATE", hide_env_values = true, value_name = "FILE|none")]
-    pub state: Option<PathBuf>,
+    pub(crate) state: Option<PathBuf>,
     /// Send a critical test alert (which pages people) to every receiver, call --ping-url, print the results, and exit
     #[arg(long)]
-    pub test: bool,
+    pub(crate) test: bool,
     /// Subject prefix for alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
     #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
-    pub prefix: String,
+    pub(crate) prefix: String,
 }
 
 impl ForwardFlags {
@@ -64,7 +64,7 @@ impl ForwardFlags {
     }
 
     /// Converts the flags into the forwarder's options, dropping empty URLs and headers.
-    pub fn into_options(self) -> ForwardOptions {
+    pub(crate) fn into_options(self) -> ForwardOptions {
         let given = |list: Vec<Secret>| list.into_iter().filter(|one| !one.expose().is_empty()).collect();
         ForwardOptions {
             prefix: self.prefix,

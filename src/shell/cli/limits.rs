@@ -11,61 +11,61 @@ use crate::decide::check::CHECKS;
 
 /// Which checks, and their limits.
 #[derive(Clone, Debug, Args)]
-pub struct LimitFlags {
+pub(crate) struct LimitFlags {
     /// Checks to evaluate: codes, `default` or `all`, comma separated; META_001 is always evaluated
     #[arg(long, env = "METAWATCH_CHECKS", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "CODES", value_delimiter = ',', default_value = "default", value_parser = chosen)]
-    pub checks: Vec<Chosen>,
+    pub(crate) checks: Vec<Chosen>,
     /// META_003: warn above this many leader changes within --leader-window
     #[arg(long, env = "METAWATCH_LEADER_CHANGES", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "N", default_value_t = Limits::default().leader_changes)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=50))]
-    pub leader_changes: u64,
+    pub(crate) leader_changes: u64,
     /// META_003: window in which leader changes are counted
     #[arg(long, env = "METAWATCH_LEADER_WINDOW", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "DURATION", default_value = "5m", value_parser = values::window)]
-    pub leader_window: Duration,
+    pub(crate) leader_window: Duration,
     /// META_004: warn when a meta snapshot takes longer than this
     #[arg(long, env = "METAWATCH_SNAPSHOT_WARNING", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "DURATION", default_value = "5s", value_parser = values::positive)]
-    pub snapshot_warning: Duration,
+    pub(crate) snapshot_warning: Duration,
     /// META_004: critical when it takes longer than this
     #[arg(long, env = "METAWATCH_SNAPSHOT_CRITICAL", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "DURATION", default_value = "30s", value_parser = values::positive)]
-    pub snapshot_critical: Duration,
+    pub(crate) snapshot_critical: Duration,
     /// META_005: warn above this many stream and consumer replicas in a meta group
     #[arg(long, env = "METAWATCH_MAX_ASSETS", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "N", default_value_t = Limits::default().assets)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
-    pub max_assets: u64,
+    pub(crate) max_assets: u64,
     /// META_008: warn above this many API requests waiting at the leader
     #[arg(long, env = "METAWATCH_MAX_PENDING", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "N", default_value_t = Limits::default().pending)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
-    pub max_pending: u64,
+    pub(crate) max_pending: u64,
     /// META_102: warn when a responding peer has lagged behind the leader for this long
     #[arg(long, env = "METAWATCH_BEHIND", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "DURATION", default_value = "2m", value_parser = values::window)]
-    pub behind: Duration,
+    pub(crate) behind: Duration,
     /// SERVER_008: severity of a restart
     #[arg(long, env = "METAWATCH_RESTARTS", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "SEVERITY", value_enum, default_value_t = SeverityWord::Warning)]
-    pub restarts: SeverityWord,
+    pub(crate) restarts: SeverityWord,
     /// SERVER_017, SERVER_019: warn when this percentage of the storage is used
     #[arg(long, env = "METAWATCH_STORAGE_WARNING", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "PERCENT", default_value_t = Limits::default().storage_warning)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100))]
-    pub storage_warning: u64,
+    pub(crate) storage_warning: u64,
     /// SERVER_019: critical when this percentage is used
     #[arg(long, env = "METAWATCH_STORAGE_CRITICAL", hide_env_values = true, help_heading = "Checks")]
     #[arg(value_name = "PERCENT", default_value_t = Limits::default().storage_critical)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100))]
-    pub storage_critical: u64,
+    pub(crate) storage_critical: u64,
 }
 
 /// How bad something is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum SeverityWord {
+pub(crate) enum SeverityWord {
     /// Needs attention soon.
     Warning,
     /// Needs immediate action.
@@ -74,7 +74,7 @@ pub enum SeverityWord {
 
 /// One entry in the value of `--checks`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Chosen {
+pub(crate) enum Chosen {
     /// The check with this code.
     One(&'static str),
     /// The default checks.
@@ -107,7 +107,7 @@ impl LimitFlags {
     }
 
     /// Returns the codes of the chosen checks; `None` for the default ones.
-    pub fn checks(&self) -> Option<BTreeSet<&'static str>> {
+    pub(crate) fn checks(&self) -> Option<BTreeSet<&'static str>> {
         if self.checks == [Chosen::Usual] {
             return None;
         }
@@ -122,7 +122,7 @@ impl LimitFlags {
     }
 
     /// Returns the checks' thresholds, as set by these flags.
-    pub fn limits(&self) -> Limits {
+    pub(crate) fn limits(&self) -> Limits {
         Limits {
             leader_changes: self.leader_changes,
             leader_window: self.leader_window,

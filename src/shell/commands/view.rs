@@ -92,7 +92,7 @@ fn watch(
     let selection = &flags.selection;
     block_on(async {
         let chosen = ChosenGroups::new(&selection.groups);
-        let started = Observer::start_with_assets(config, settings, chosen, assets.wanted()).await?;
+        let started = Observer::start(config, settings, chosen, assets.wanted()).await?;
         if drawn {
             return watch::on_terminal(started, selection.problems, style, leave_signal()).await;
         }

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// detects by EOF on its stdin. It ignores terminal signals, which could otherwise kill it together with this
 /// process.
 #[derive(Debug)]
-pub struct Reaper {
+pub(crate) struct Reaper {
     shell: Child,
     orders: Option<ChildStdin>,
 }
@@ -33,7 +33,7 @@ rm -rf -- "$1"
 
 impl Reaper {
     /// Starts the helper shell, which also removes `dir` when it exits.
-    pub fn start(dir: &Path) -> io::Result<Self> {
+    pub(crate) fn start(dir: &Path) -> io::Result<Self> {
         let mut shell = Command::new("sh")
             .args(["-c", REAP, "reaper"])
             .arg(dir)
@@ -63,20 +63,20 @@ impl Drop for Reaper {
 
 /// A running child process.
 #[derive(Debug)]
-pub struct Process {
+pub(crate) struct Process {
     child: Child,
 }
 
 impl Process {
     /// Starts `server -c config` in a process group of its own, so that Ctrl-C reaches only this process.
-    pub fn start(server: &Path, config: &Path, log: &Path, reaper: &mut Reaper) -> io::Result<Self> {
+    pub(crate) fn start(server: &Path, config: &Path, log: &Path, reaper: &mut Reaper) -> io::Result<Self> {
         let mut command = Command::new(server);
         command.arg("-c").arg(config);
         Self::spawn(command, log, reaper)
     }
 
     /// Starts `command` in its own process group, and appends its output to `log`.
-    pub fn spawn(mut command: Command, log: &Path, reaper: &mut Reaper) -> io::Result<Self> {
+    pub(crate) fn spawn(mut command: Command, log: &Path, reaper: &mut Reaper) -> io::Result<Self> {
         let log = File::options().create(true).append(true).open(log)?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
         let child = command.spawn()?;
@@ -85,30 +85,31 @@ impl Process {
     }
 
     /// Returns the process id.
-    pub fn id(&self) -> u32 {
+    #[allow(dead_code, reason = "the tests that include this file use it")]
+    pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
 
     /// Whether the process has exited.
-    pub fn has_ended(&mut self) -> bool {
+    pub(crate) fn has_ended(&mut self) -> bool {
         self.child.try_wait().is_ok_and(|status| status.is_some())
     }
 
     /// Sends a signal, given by its name without `SIG`.
-    pub fn signal(&self, name: &str) -> io::Result<()> {
+    pub(crate) fn signal(&self, name: &str) -> io::Result<()> {
         let status =
             Command::new("kill").arg(format!("-{name}")).arg(self.child.id().to_string()).status()?;
         if status.success() { Ok(()) } else { Err(io::Error::other(format!("kill -{name} failed"))) }
     }
 
     /// Kills the process, and waits for it to exit.
-    pub fn kill(mut self, reaper: &mut Reaper) -> io::Result<()> {
+    pub(crate) fn kill(mut self, reaper: &mut Reaper) -> io::Result<()> {
         self.child.kill()?;
         self.reap(reaper)
     }
 
     /// Waits for the process to exit, and removes its PID from those that `reaper` kills on cleanup.
-    pub fn reap(&mut self, reaper: &mut Reaper) -> io::Result<()> {
+    pub(crate) fn reap(&mut self, reaper: &mut Reaper) -> io::Result<()> {
         self.child.wait()?;
         reaper.send('-', self.child.id())
     }
@@ -119,7 +120,7 @@ impl Process {
 const PORTS: std::ops::Range<u16> = 10_240..32_000;
 
 /// Returns a port of 127.0.0.1 that is free now. Within this process, each call returns another port.
-pub fn free_port() -> io::Result<u16> {
+pub(crate) fn free_port() -> io::Result<u16> {
     static GIVEN: AtomicU32 = AtomicU32::new(0);
     let count = u32::from(PORTS.end - PORTS.start);
     // Derive the starting point from the PID, so that concurrent processes try different ports.

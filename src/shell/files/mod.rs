@@ -1,14 +1,14 @@
 //! Reads and writes files: state files, recordings of polls, and saved or pasted server output.
 
-pub mod record;
-pub mod state_file;
+pub(crate) mod record;
+pub(crate) mod state_file;
 
 #[cfg(feature = "cli")]
 mod archive;
 #[cfg(feature = "cli")]
 mod monitoring_port;
 #[cfg(feature = "cli")]
-pub mod offline;
+pub(crate) mod offline;
 #[cfg(feature = "cli")]
 mod pasted;
 #[cfg(feature = "cli")]
@@ -16,7 +16,7 @@ mod peer_limit;
 #[cfg(feature = "cli")]
 mod reader;
 #[cfg(feature = "cli")]
-pub mod replay;
+pub(crate) mod replay;
 #[cfg(feature = "cli")]
 mod server_index;
 #[cfg(feature = "cli")]

@@ -44,17 +44,17 @@ const SNAPSHOT_CAVEAT: &str = "the file is a single snapshot, so it doesn't show
 
 /// The result of a replay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Replayed {
+pub(crate) struct Replayed {
     /// The number of epochs that were replayed.
-    pub epochs: u64,
+    pub(crate) epochs: u64,
     /// How many lines could not be read.
-    pub bad_lines: u64,
+    pub(crate) bad_lines: u64,
     /// The number of alert events that the replay produced.
-    pub events: u64,
+    pub(crate) events: u64,
 }
 
 /// Receives the results while a replay runs.
-pub trait ReplaySink {
+pub(crate) trait ReplaySink {
     /// Handles an event. Returns `false` to stop the replay, for example because the output was closed.
     fn event(&mut self, event: &Outgoing) -> Result<bool, Failure>;
     /// Handles a line that could not be read.

@@ -47,7 +47,7 @@ pub(crate) struct Rotation {
 
 /// The handle of the thread that writes the recording.
 #[derive(Debug)]
-pub struct Recorder {
+pub(crate) struct Recorder {
     epochs: mpsc::Sender<Job>,
     done: oneshot::Receiver<()>,
     interval: Duration,
@@ -71,11 +71,7 @@ struct Job {
 impl Recorder {
     /// Opens or creates the recording file, and starts the thread that writes to it. Existing content is
     /// kept.
-    pub fn open(path: &Path, interval: Duration) -> Result<Self, Failure> {
-        Self::rotating(path, interval, Rotation::default())
-    }
-
-    pub(crate) fn rotating(path: &Path, interval: Duration, rotation: Rotation) -> Result<Self, Failure> {
+    pub(crate) fn open(path: &Path, interval: Duration, rotation: Rotation) -> Result<Self, Failure> {
         let Rotation { max_bytes, reopen } = rotation;
         let path = path.to_owned();
         let failed = |error: &io::Error| {
@@ -116,7 +112,7 @@ impl Recorder {
     }
 
     /// Records an epoch without waiting. If the disk is too slow, the epoch is left out.
-    pub fn record(&mut self, gathered: &EpochData, raw: Capture) {
+    pub(crate) fn record(&mut self, gathered: &EpochData, raw: Capture) {
         let job = Job {
             number: gathered.number,
             opened: gathered.opened,
@@ -133,12 +129,12 @@ impl Recorder {
     }
 
     /// Returns how many epochs and payloads are missing from the recording.
-    pub fn left_out(&self) -> u64 {
+    pub(crate) fn left_out(&self) -> u64 {
         self.left_out.load(Ordering::Relaxed)
     }
 
     /// Waits until all queued polls are written to the recording, but no longer than `timeout`.
-    pub async fn finish(self, timeout: Duration) {
+    pub(crate) async fn finish(self, timeout: Duration) {
         let Self { epochs, done, .. } = self;
         drop(epochs);
         if tokio::time::timeout(timeout, done).await.is_err() {

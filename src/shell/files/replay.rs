@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::reader::{InputReader, Purpose};
-pub use super::reader::{ReplaySink, Replayed};
+pub(crate) use super::reader::{ReplaySink, Replayed};
 use crate::pipeline::Settings;
 use crate::shell::failure::Failure;
 

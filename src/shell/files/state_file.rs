@@ -39,7 +39,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Where the state of a watcher or forwarder is saved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StateLocation {
+pub(crate) enum StateLocation {
     /// Only in memory.
     Nowhere,
     /// In this file, if possible. It is the default location, so a failure is only a warning.
@@ -52,17 +52,22 @@ impl StateLocation {
     /// Returns the default location: a file in the directory that systemd provides (`$STATE_DIRECTORY`), or
     /// else under `$XDG_STATE_HOME` or `~/.local/state`. The file name depends on the servers and the subject
     /// prefix, so that the state of one system is never mistaken for that of another.
-    pub fn usual(env: &Env, config: &ConnectConfig, prefix: &str) -> Self {
+    pub(crate) fn usual(env: &Env, config: &ConnectConfig, prefix: &str) -> Self {
         Self::in_default_dir::<ReplicatedState>(env, config, prefix, &[], "state")
     }
 
     /// Like [`Self::usual`], for a forwarder. The file name also depends on the names of the receivers.
-    pub fn usual_of_forward(env: &Env, config: &ConnectConfig, prefix: &str, receivers: &[&str]) -> Self {
+    pub(crate) fn usual_of_forward(
+        env: &Env,
+        config: &ConnectConfig,
+        prefix: &str,
+        receivers: &[&str],
+    ) -> Self {
         Self::in_default_dir::<SavedForward>(env, config, prefix, receivers, "forward")
     }
 
     /// Returns the location that the user chose: a file, or `none`.
-    pub fn named(path: &Path) -> Self {
+    pub(crate) fn named(path: &Path) -> Self {
         if path.as_os_str() == "none" { Self::Nowhere } else { Self::In(path.to_owned()) }
     }
 
@@ -106,7 +111,7 @@ fn file_stem(servers: &[String], config: &ConnectConfig, prefix: &str, receivers
 }
 
 /// The content of a state file.
-pub trait Persistent: Serialize + DeserializeOwned + Send + 'static {
+pub(crate) trait Persistent: Serialize + DeserializeOwned + Send + 'static {
     /// The command that the file belongs to; `None` for a watcher.
     const OF: Option<&'static str>;
     /// The end of the log message about running without a state file. It follows the word "so", and explains
@@ -155,7 +160,7 @@ impl From<String> for Unreadable {
 
 /// An open state file, locked against other watchers.
 #[derive(Debug)]
-pub struct StateFile {
+pub(crate) struct StateFile {
     path: PathBuf,
     /// Dropping it releases the lock. `None` if the disk was failing, in which case each write tries to take it.
     lock: Option<File>,
@@ -165,7 +170,7 @@ pub struct StateFile {
 
 /// The handle of the thread that writes the state file.
 #[derive(Debug)]
-pub struct StateWriter<T> {
+pub(crate) struct StateWriter<T> {
     states: SyncSender<T>,
     unsynced: Arc<AtomicU64>,
 }
@@ -174,7 +179,9 @@ impl StateFile {
     /// Opens the file and reads the saved state, if any. Returns `None` if the state is kept only in memory.
     /// A damaged file is moved aside, which is not an error, and neither is a failing disk. Fails if an explicitly
     /// chosen path is wrong, or is used by another process or command.
-    pub fn open<T: Persistent>(location: &StateLocation) -> Result<Option<(Self, Option<T>)>, Failure> {
+    pub(crate) fn open<T: Persistent>(
+        location: &StateLocation,
+    ) -> Result<Option<(Self, Option<T>)>, Failure> {
         let (path, is_required) = match location {
             StateLocation::Nowhere => return Ok(None),
             StateLocation::IfPossible(path) => (path, false),
@@ -230,13 +237,13 @@ impl StateFile {
     }
 
     /// Returns the path of the file.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Starts the thread that writes the file. The thread calls `saved` with the result of each write. A hung
     /// disk blocks only that thread.
-    pub fn into_writer<T: Persistent>(
+    pub(crate) fn into_writer<T: Persistent>(
         self,
         saved: impl Fn(Result<(), String>) + Send + 'static,
     ) -> io::Result<StateWriter<T>> {
@@ -352,20 +359,20 @@ fn claim_late<T: Persistent>(path: &Path, is_unread: bool) -> Result<File, Claim
 impl<T> StateWriter<T> {
     /// Queues `state` to be written to the state file. Returns false, without queuing it, if an earlier state
     /// is still waiting.
-    pub fn save(&self, state: T) -> bool {
+    pub(crate) fn save(&self, state: T) -> bool {
         self.states.try_send(state).is_ok()
     }
 
     /// Returns how many writes of the state file could not be synced to the disk. They may not survive a
     /// power failure.
-    pub fn unsynced(&self) -> u64 {
+    pub(crate) fn unsynced(&self) -> u64 {
         self.unsynced.load(Ordering::Relaxed)
     }
 }
 
 /// What [`usable`] found at the path of a state file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Usable {
+pub(crate) enum Usable {
     /// There is no file yet, and one can be written.
     New,
     /// There is a file that can be read and replaced.
@@ -375,7 +382,7 @@ pub enum Usable {
 }
 
 /// Checks whether a watcher could use this file, without keeping a lock or leaving any change behind.
-pub fn usable(path: &Path) -> Result<Usable, Failure> {
+pub(crate) fn usable(path: &Path) -> Result<Usable, Failure> {
     check_kind(path)?;
     if let Ok(lock) = open_regular(&companion_of(path, "lock"), OpenOptions::new().read(true))
         && let Err(TryLockError::WouldBlock) = lock.try_lock_shared()

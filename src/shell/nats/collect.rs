@@ -25,9 +25,9 @@ use std::time::Duration;
 use async_nats::{Client, Message, StatusCode};
 use tokio::time::{timeout, timeout_at};
 
-pub use capture::Capture;
-pub use diagnose_access::{Access, Trouble};
-pub use transport::{Incoming, NatsTransport, Subscription, Transport};
+pub(crate) use capture::Capture;
+pub(crate) use diagnose_access::{Access, Trouble};
+pub(crate) use transport::{Incoming, NatsTransport, Subscription, Transport};
 
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Epoch, EpochData, EpochInput, LastReplies, Plan};
@@ -64,7 +64,7 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why [`Collector::idle_until`] returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WakeReason {
+pub(crate) enum WakeReason {
     /// The deadline was reached.
     Time,
     /// A server announced a shutdown, sent a storage or membership advisory, or was elected leader. The event
@@ -76,18 +76,18 @@ pub enum WakeReason {
 
 /// Optional features of a [`Collector`].
 #[derive(Clone, Copy, Debug, Default)]
-pub struct CollectorOptions {
+pub(crate) struct CollectorOptions {
     /// Whether to subscribe to server events.
-    pub events: bool,
+    pub(crate) events: bool,
     /// Whether to keep the payloads of each epoch for [`Collector::take_capture`].
-    pub raw: bool,
+    pub(crate) raw: bool,
     /// Whether to keep the replies of each epoch, so that the next epoch can detect what is unchanged.
-    pub again: bool,
+    pub(crate) again: bool,
 }
 
 /// Sends requests to the servers, and receives their replies and events. Runs one epoch at a time.
 #[derive(Debug)]
-pub struct Collector<P = NatsTransport> {
+pub(crate) struct Collector<P = NatsTransport> {
     transport: P,
     clock: Clock,
     options: CollectorOptions,
@@ -112,17 +112,17 @@ pub struct Collector<P = NatsTransport> {
 
 impl Collector<NatsTransport> {
     /// Creates a collector that takes over this connection.
-    pub async fn new(link: Link, clock: Clock, options: CollectorOptions) -> Self {
+    pub(crate) async fn new(link: Link, clock: Clock, options: CollectorOptions) -> Self {
         Self::on(NatsTransport::new(link), clock, options).await
     }
 
     /// Returns the client, for publishing.
-    pub fn client(&self) -> &Client {
+    pub(crate) fn client(&self) -> &Client {
         self.transport.client()
     }
 
     /// Sends what is still buffered, and closes the connection.
-    pub async fn close(mut self) {
+    pub(crate) async fn close(mut self) {
         if let Err(error) = self.transport.client().drain().await {
             return tracing::debug!(%error, "the connection is already closed");
         }
@@ -132,7 +132,7 @@ impl Collector<NatsTransport> {
 
 impl<P: Transport> Collector<P> {
     /// Creates a collector on any transport.
-    pub async fn on(mut transport: P, clock: Clock, options: CollectorOptions) -> Self {
+    pub(crate) async fn on(mut transport: P, clock: Clock, options: CollectorOptions) -> Self {
         transport.listen(Subscription::Inbox).await;
         if options.events {
             transport.listen(Subscription::Shutdown).await;
@@ -159,7 +159,7 @@ impl<P: Transport> Collector<P> {
 
     /// Runs one epoch. Cancelling the future discards the messages received for this epoch, but leaves the
     /// collector usable.
-    pub async fn epoch(&mut self, mut plan: Plan) -> EpochData {
+    pub(crate) async fn epoch(&mut self, mut plan: Plan) -> EpochData {
         self.wait_for_failover().await;
         // Buffer pending messages first, so that their timestamps precede the start of the epoch.
         self.drain();
@@ -186,12 +186,12 @@ impl<P: Transport> Collector<P> {
 
     /// Receives messages between epochs. Returns at the deadline `at`, after a reconnect, or when a server
     /// event calls for an immediate poll.
-    pub async fn idle_until(&mut self, at: Stamp) -> WakeReason {
+    pub(crate) async fn idle_until(&mut self, at: Stamp) -> WakeReason {
         self.listen(at, true).await
     }
 
     /// Like [`Self::idle_until`], but server events don't end the wait early.
-    pub async fn listen_until(&mut self, at: Stamp) -> WakeReason {
+    pub(crate) async fn listen_until(&mut self, at: Stamp) -> WakeReason {
         self.listen(at, false).await
     }
 
@@ -225,7 +225,7 @@ impl<P: Transport> Collector<P> {
     }
 
     /// Waits until the connection is back, or until `at`. Returns whether there is a connection.
-    pub async fn reconnected(&mut self, at: Stamp) -> bool {
+    pub(crate) async fn reconnected(&mut self, at: Stamp) -> bool {
         let at = self.clock.instant(at);
         while !self.transport.connected() {
             let Ok(incoming) = timeout_at(at, self.transport.next()).await else { return false };
@@ -257,41 +257,41 @@ impl<P: Transport> Collector<P> {
 
     /// Removes and returns the queued connection events: every disconnect and reconnect, and the permission
     /// denials that the collector doesn't handle itself.
-    pub fn take_news(&mut self) -> VecDeque<LinkEvent> {
+    pub(crate) fn take_news(&mut self) -> VecDeque<LinkEvent> {
         std::mem::take(&mut self.connection_events)
     }
 
     /// Returns the total numbers of unsent requests and dropped connection events.
-    pub fn lost(&self) -> [(LossKind, u64); 2] {
+    pub(crate) fn lost(&self) -> [(LossKind, u64); 2] {
         let events = self.connection_events_dropped.saturating_add(self.transport.dropped());
         [(LossKind::Questions, self.unsent), (LossKind::ConnectionEvents, events)]
     }
 
     /// Takes the raw replies and server events of the last poll, for a recording. They are empty unless
     /// [`CollectorOptions::raw`] is set.
-    pub fn take_capture(&mut self) -> Capture {
+    pub(crate) fn take_capture(&mut self) -> Capture {
         std::mem::take(&mut self.capture)
     }
 
     /// Returns the number of connections made so far, which identifies the current one.
-    pub fn generation(&self) -> u64 {
+    pub(crate) fn generation(&self) -> u64 {
         self.transport.generation()
     }
 
     /// Returns the name of the connected server; empty when not known.
-    pub fn server_name(&self) -> String {
+    pub(crate) fn server_name(&self) -> String {
         self.transport.server_name()
     }
 
     /// Returns why the epoch received no replies, or `None` if it received any.
-    pub fn trouble(&self, gathered: &EpochData) -> Option<Trouble> {
+    pub(crate) fn trouble(&self, gathered: &EpochData) -> Option<Trouble> {
         let denied = |permission| self.permissions.is_denied(permission);
         Trouble::of(gathered, denied(Permission::Jsz), denied(Permission::Inbox))
     }
 
     /// Buffers the messages that have already arrived for the next epoch, and handles pending connection
     /// events. Doesn't wait for more.
-    pub fn drain(&mut self) {
+    pub(crate) fn drain(&mut self) {
         for _ in 0..crate::observe::epoch::REPLIES_MAX {
             let Some(incoming) = self.transport.ready() else { return };
             self.handle_while_idle(incoming);

@@ -36,7 +36,7 @@ mod servers_file;
 mod tls;
 mod tls_policy;
 
-pub use event::{LinkEvent, Operation};
+pub(crate) use event::{LinkEvent, Operation};
 
 use crate::base::rejection::{Attempt, Rejection};
 use crate::observe::epoch::REPLIES_MAX;
@@ -46,7 +46,7 @@ use crate::shell::nats::config::ConnectConfig;
 use advertised::InfoSource;
 use credential_source::CredentialSource;
 pub(crate) use credential_source::jwt_expiry;
-pub use credential_source::jwt_user;
+pub(crate) use credential_source::jwt_user;
 use dial::Dialer;
 use event::{ConnectionMonitor, ConnectionState};
 pub(crate) use failover_handle::FailoverHandle;
@@ -77,7 +77,7 @@ const EVENT_CAPACITY: usize = 256;
 
 /// What to do when no server can be reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Retry {
+pub(crate) enum Retry {
     /// Try every server once, each within the configured timeout, and then fail. For one-shot commands.
     Once,
     /// Try forever, and log once why it fails. For a watcher, which may start before its server does.
@@ -86,12 +86,12 @@ pub enum Retry {
 
 /// A NATS connection that reconnects automatically until it is dropped.
 #[derive(Debug)]
-pub struct Link {
+pub(crate) struct Link {
     /// The client. It reconnects without a limit, whatever the reason of the loss.
-    pub client: Client,
+    pub(crate) client: Client,
     /// The events of the connection; the first one is `Connected`. When nobody reads them, events are
     /// dropped.
-    pub events: mpsc::Receiver<LinkEvent>,
+    pub(crate) events: mpsc::Receiver<LinkEvent>,
     state: Arc<ConnectionState>,
     /// Lets background tasks detect when `events` is dropped.
     sender: mpsc::Sender<LinkEvent>,
@@ -167,7 +167,7 @@ pub(crate) async fn connect_subscriber(
 ///
 /// An unusable credentials or TLS file fails immediately in both modes, because no server can fix it.
 /// Otherwise [`Retry::Forever`] retries until the future is dropped.
-pub async fn connect(config: &ConnectConfig, retry: Retry) -> Result<Link, Failure> {
+pub(crate) async fn connect(config: &ConnectConfig, retry: Retry) -> Result<Link, Failure> {
     connect_reporting(config, retry, |_| {}).await
 }
 

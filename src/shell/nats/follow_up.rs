@@ -58,7 +58,7 @@ impl ReplyLog {
 /// Sends the `HEALTHZ` and `RAFTZ` requests that diagnose a problem, one batch at a time, and collects the
 /// replies.
 #[derive(Debug)]
-pub struct FollowUpTask {
+pub(crate) struct FollowUpTask {
     client: Client,
     /// The connection's handle, if available, for detecting denials and reaching other servers directly.
     link: Option<FailoverHandle>,
@@ -73,7 +73,7 @@ pub struct FollowUpTask {
 
 impl FollowUpTask {
     /// Creates a task that sends its requests over this connection.
-    pub fn new(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self {
             client,
             link: None,
@@ -97,12 +97,12 @@ impl FollowUpTask {
     }
 
     /// Whether no follow-up is in progress.
-    pub fn is_free(&self) -> bool {
+    pub(crate) fn is_free(&self) -> bool {
         self.follow_up.is_none()
     }
 
     /// Sends the requests of a follow-up without waiting. Cancels any follow-up that is still in progress.
-    pub fn ask(&mut self, follow_up: FollowUp) {
+    pub(crate) fn ask(&mut self, follow_up: FollowUp) {
         self.requesting = JoinSet::new();
         self.replies = Replies::default();
         self.raw.clear();
@@ -119,7 +119,7 @@ impl FollowUpTask {
 
     /// Returns the replies to the current follow-up once all its requests have completed or timed out. Waits
     /// forever if there is no follow-up. Cancel safe.
-    pub async fn answered(&mut self) -> (FollowUp, Replies) {
+    pub(crate) async fn answered(&mut self) -> (FollowUp, Replies) {
         while let Some(done) = self.requesting.join_next().await {
             let Ok((question, collected)) = done else { continue };
             tracing::debug!(?question, replies = collected.replies.len(), "asked");

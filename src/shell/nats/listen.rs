@@ -24,19 +24,19 @@ const PAYLOAD_BYTES_MAX: usize = 256 << 10;
 
 /// When to stop listening, and which alerts to report.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ListenOptions {
+pub(crate) struct ListenOptions {
     /// Stop after this many alerts. Each event counts, and so does each incident learned only from a
     /// heartbeat.
-    pub count: Option<u64>,
+    pub(crate) count: Option<u64>,
     /// Report and count only alerts with this state.
-    pub state: Option<State>,
+    pub(crate) state: Option<State>,
     /// Stop after this time.
-    pub within: Option<Duration>,
+    pub(crate) within: Option<Duration>,
 }
 
 /// What [`listen`] reports to its caller.
 #[derive(Debug)]
-pub enum ListenEvent<'a> {
+pub(crate) enum ListenEvent<'a> {
     /// Listening has begun.
     Begun {
         /// The subject of the alerts.
@@ -98,7 +98,7 @@ pub enum ListenEvent<'a> {
 
 /// Why listening ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ListenEnd {
+pub(crate) enum ListenEnd {
     /// The `shutdown` future completed.
     Stopped,
     /// The requested number of alerts arrived or, if no count was set, at least one arrived before the time
@@ -116,7 +116,7 @@ pub enum ListenEnd {
 ///
 /// Fails if no first connection can be made, or if the user may not subscribe to alerts. A connection that is
 /// lost later is made again.
-pub async fn listen(
+pub(crate) async fn listen(
     config: &ConnectConfig,
     prefix: &str,
     options: ListenOptions,

@@ -3,20 +3,20 @@
 pub(crate) mod admin;
 pub(crate) mod ask_watcher;
 mod asset_snapshot;
-pub mod collect;
-pub mod config;
-pub mod connect;
+pub(crate) mod collect;
+pub(crate) mod config;
+pub(crate) mod connect;
 pub(crate) mod failover;
-pub mod follow_up;
+pub(crate) mod follow_up;
 pub(crate) mod gate_reports;
 pub(crate) mod health;
 pub(crate) mod inventory;
-pub mod listen;
-pub mod peer_channel;
+pub(crate) mod listen;
+pub(crate) mod peer_channel;
 pub(crate) mod poller;
-pub mod publish;
+pub(crate) mod publish;
 mod request;
-pub mod service;
+pub(crate) mod service;
 pub(crate) mod stop_gate;
 
 #[cfg(test)]

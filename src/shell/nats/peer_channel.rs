@@ -52,7 +52,7 @@ const BATCHES_MAX: usize = 4;
 
 /// The channel to the other watchers. Dropping it ends its tasks.
 #[derive(Debug)]
-pub struct PeerChannel {
+pub(crate) struct PeerChannel {
     received: mpsc::Receiver<PeerMessage>,
     wakes: mpsc::Receiver<Wake>,
     wake_sender: mpsc::Sender<Wake>,
@@ -69,7 +69,7 @@ pub struct PeerChannel {
 impl PeerChannel {
     /// Starts exchanging messages with other watchers. Until [`Self::receive_all`] is called, only the common
     /// subject and our own are subscribed to.
-    pub async fn start(client: Client, clock: Clock, prefix: &str, instance: &str) -> Self {
+    pub(crate) async fn start(client: Client, clock: Clock, prefix: &str, instance: &str) -> Self {
         let subjects = Subjects {
             every: format!("{prefix}.watcher.*"),
             all: format!("{prefix}.watcher.all"),
@@ -118,7 +118,7 @@ impl PeerChannel {
     }
 
     /// Starts to receive heartbeats on this connection.
-    pub fn receive_heartbeats(&mut self, client: Client) {
+    pub(crate) fn receive_heartbeats(&mut self, client: Client) {
         let (subject, wakes) = (self.heartbeats.clone(), self.wake_sender.clone());
         self.tasks.spawn(async move {
             match client.subscribe(subject).await {
@@ -137,7 +137,7 @@ impl PeerChannel {
 
     /// Waits for the next input for the daemon: something received from other watchers, or the result of
     /// sending a queued batch. Cancel safe.
-    pub async fn next(&mut self) -> Wake {
+    pub(crate) async fn next(&mut self) -> Wake {
         let mut messages = Vec::new();
         tokio::select! {
             biased;
@@ -150,24 +150,24 @@ impl PeerChannel {
     }
 
     /// Returns how many watcher messages were dropped because they were invalid or the queue was full.
-    pub fn refused(&self) -> u64 {
+    pub(crate) fn refused(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
     /// Sets whether to subscribe to the subjects of all watchers, or only to the common subject and our own.
-    pub fn receive_all(&self, all: bool) {
+    pub(crate) fn receive_all(&self, all: bool) {
         self.subscribes_to_all.send_replace(all);
     }
 
     /// Sends a message to the other watchers. It replaces any earlier message from this method that is still
     /// unsent.
-    pub fn say(&self, message: PeerMessage) {
+    pub(crate) fn say(&self, message: PeerMessage) {
         self.latest.send_replace(Some(message));
     }
 
     /// Queues a batch of messages, whose send result is later reported by [`Self::next`]. Returns false if
     /// the queue is full.
-    pub fn tell(&self, messages: Vec<PeerMessage>) -> bool {
+    pub(crate) fn tell(&self, messages: Vec<PeerMessage>) -> bool {
         self.batches.try_send(messages).is_ok()
     }
 }

@@ -31,9 +31,9 @@ use crate::publish::event::Outgoing;
 use crate::publish::outbox::Dispatched;
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{LinkEvent, Operation};
-pub use crate::watcher::daemon::Mode;
+pub(crate) use crate::watcher::daemon::Mode;
 use crate::watcher::daemon::{AlertLink, DeliveryReport, LossKind, Order, Published, Stored};
-pub use alert_connection::AlertConnection;
+pub(crate) use alert_connection::AlertConnection;
 use barrier::{Barrier, DenialMeaning};
 pub(in crate::shell) use message::header_map;
 use message::{PublishResult, publish};
@@ -48,7 +48,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A message from the publishing task to the watcher's main loop.
 #[derive(Debug)]
-pub enum PublisherReport {
+pub(crate) enum PublisherReport {
     /// The outcome of publishing alert events, or a change in the alert connection's state.
     Delivery(DeliveryReport),
     /// The client of the separate alert connection. Sent once, when it has connected.
@@ -59,7 +59,7 @@ pub enum PublisherReport {
 
 /// The handle of the publishing task. Dropping it ends the task.
 #[derive(Debug)]
-pub struct Publisher {
+pub(crate) struct Publisher {
     orders: mpsc::Sender<Order>,
     task: JoinHandle<()>,
     lost: Arc<LossCounts>,
@@ -74,7 +74,7 @@ struct LossCounts {
 
 impl Publisher {
     /// Starts a publisher to `<prefix>.alert.…` and `<prefix>.heartbeat`.
-    pub fn start(
+    pub(crate) fn start(
         connection: AlertConnection,
         clock: Clock,
         prefix: &str,
@@ -101,7 +101,7 @@ impl Publisher {
 
     /// Queues an instruction for the publishing task. Returns a failure report if the queue is full or
     /// closed, except for a heartbeat, which is just counted as dropped.
-    pub fn order(&self, order: Order) -> Option<DeliveryReport> {
+    pub(crate) fn order(&self, order: Order) -> Option<DeliveryReport> {
         let error = self.orders.try_send(order).err()?;
         tracing::debug!("the publisher has stopped");
         match error.into_inner() {
@@ -130,7 +130,7 @@ impl Publisher {
 
     /// Returns how many heartbeats could not be sent, and how many events of the separate alert connection
     /// were dropped.
-    pub fn lost(&self) -> [(LossKind, u64); 2] {
+    pub(crate) fn lost(&self) -> [(LossKind, u64); 2] {
         let LossCounts { heartbeats, connection_events } = &*self.lost;
         let total = |count: &AtomicU64| count.load(Ordering::Relaxed);
         [(LossKind::Heartbeats, total(heartbeats)), (LossKind::ConnectionEvents, total(connection_events))]

@@ -122,7 +122,7 @@ const ENDPOINTS: [(&str, EndpointKind); 6] = [
 
 /// A request that waits for its reply.
 #[derive(Debug)]
-pub struct Request {
+pub(crate) struct Request {
     kind: EndpointKind,
     body: Bytes,
     /// The body's share of [`WAITING_KIB_MAX`].
@@ -165,12 +165,12 @@ struct AlertsReply<'a> {
 
 /// The service on one connection. Dropping it ends the service; replies that are on their way are still sent.
 #[derive(Debug)]
-pub struct Service(JoinHandle<()>);
+pub(crate) struct Service(JoinHandle<()>);
 
 /// The micro service requests that are waiting for a response, from both the polling and the alert
 /// connection.
 #[derive(Debug)]
-pub struct Requests {
+pub(crate) struct Requests {
     request_sender: mpsc::Sender<Request>,
     incoming: mpsc::Receiver<Request>,
     /// Requests that wait for the end of an epoch.
@@ -194,7 +194,7 @@ pub struct Requests {
 
 impl Requests {
     /// Creates an empty queue.
-    pub fn new(clock: Clock) -> Self {
+    pub(crate) fn new(clock: Clock) -> Self {
         let (request_sender, incoming) = mpsc::channel(WAITING_MAX);
         Self {
             request_sender,
@@ -216,7 +216,7 @@ impl Requests {
     }
 
     /// Returns the next request.
-    pub async fn next(&mut self) -> Request {
+    pub(crate) async fn next(&mut self) -> Request {
         match self.incoming.recv().await {
             Some(incoming) => incoming,
             // `self` holds a sender, so the channel is never closed.
@@ -295,7 +295,7 @@ impl Requests {
 
     /// Sets whether this watcher leaves the polling to other watchers. If so, service requests that need a
     /// poll's result get a 503 error.
-    pub fn stand_by(&mut self, stands_by: bool) {
+    pub(crate) fn stand_by(&mut self, stands_by: bool) {
         self.stands_by = stands_by;
         if stands_by {
             self.waiting.drain(..).for_each(|incoming| incoming.respond(service_error(503, STANDS_BY)));
@@ -304,7 +304,7 @@ impl Requests {
 
     /// Handles a connection event. Logs a warning, once per connection, if the server denies one of the micro
     /// service's subscriptions.
-    pub fn receive_link_news(&mut self, news: &LinkEvent, connection: &'static str, prefix: &str) {
+    pub(crate) fn receive_link_news(&mut self, news: &LinkEvent, connection: &'static str, prefix: &str) {
         let LinkEvent::PermissionDenied { operation: Operation::Subscribe, subject } = news else { return };
         let own = subject.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('.'));
         let is_basic = ENDPOINTS.iter().any(|(name, kind)| own == Some(name) && kind.is_basic());
@@ -323,7 +323,8 @@ impl Requests {
     }
 
     /// Returns how many requests got an error or no reply.
-    pub fn refused(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn refused(&self) -> u64 {
         self.failed() + self.malformed()
     }
 
@@ -339,7 +340,7 @@ impl Requests {
 
     /// Offers the service on this connection, in a task of its own: a connection that is stuck delays nothing
     /// else.
-    pub fn serve(&self, client: Client, settings: &Settings) -> Service {
+    pub(crate) fn serve(&self, client: Client, settings: &Settings) -> Service {
         let Settings { monitor, prefix, .. } = settings;
         let policy = ReplyPolicy {
             client: client.clone(),

@@ -1,4 +1,4 @@
 //! Output to stdout and stderr, and the live view.
 
-pub mod report;
-pub mod watch;
+pub(crate) mod report;
+pub(crate) mod watch;

@@ -22,7 +22,7 @@ use crate::shell::service_manager::is_journal;
 const COLUMNS: u16 = 80;
 
 /// Buffered stdout, for data. When its reader goes away, writing ends silently.
-pub struct Out {
+pub(crate) struct Out {
     stdout: io::BufWriter<Box<dyn Write>>,
     terminal: bool,
     drawn_on: bool,
@@ -32,7 +32,7 @@ pub struct Out {
 
 impl Out {
     /// Returns the stdout of this process.
-    pub fn stdout(color: ColorWhen, env: &Env) -> Self {
+    pub(crate) fn stdout(color: ColorWhen, env: &Env) -> Self {
         let stdout = io::stdout();
         let terminal = stdout.is_terminal();
         let style = Style::new(colored(color, terminal, env));
@@ -41,38 +41,38 @@ impl Out {
     }
 
     /// Whether stdout is a terminal.
-    pub fn is_terminal(&self) -> bool {
+    pub(crate) fn is_terminal(&self) -> bool {
         self.terminal
     }
 
     /// Whether stdout is a terminal that supports full-screen drawing, unlike `TERM=dumb`.
-    pub fn is_drawn_on(&self) -> bool {
+    pub(crate) fn is_drawn_on(&self) -> bool {
         self.drawn_on
     }
 
     /// Returns how to colour the output.
-    pub fn style(&self) -> Style {
+    pub(crate) fn style(&self) -> Style {
         self.style
     }
 
     /// Returns the width of the terminal, in columns.
-    pub fn columns(&self) -> usize {
+    pub(crate) fn columns(&self) -> usize {
         terminal_columns()
     }
 
     /// Whether the reader has closed stdout.
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.closed || (!self.terminal && reader_is_gone())
     }
 
     /// Writes `text` without adding a newline.
-    pub fn write(&mut self, text: &str) -> Result<(), Failure> {
+    pub(crate) fn write(&mut self, text: &str) -> Result<(), Failure> {
         let written = self.stdout.write_all(text.as_bytes());
         self.check_write(written)
     }
 
     /// Flushes the buffer.
-    pub fn flush(&mut self) -> Result<(), Failure> {
+    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         let flushed = self.stdout.flush();
         self.check_write(flushed)
     }
@@ -170,7 +170,7 @@ fn is_json() -> bool {
 }
 
 /// Reports a failure and its hint.
-pub fn failed(failure: &Failure) {
+pub(crate) fn failed(failure: &Failure) {
     // If the log filter suppresses errors, fall back to plain text, so that a failure is always reported.
     if is_json() && tracing::enabled!(tracing::Level::ERROR) {
         return tracing::error!(hint = failure.hint(), "{failure}");
@@ -180,12 +180,12 @@ pub fn failed(failure: &Failure) {
 }
 
 /// Reports only the hint, for a failure that was already reported.
-pub fn hint(failure: &Failure) {
+pub(crate) fn hint(failure: &Failure) {
     write_labelled("hint: ", &safe_lines(failure.hint()));
 }
 
 /// Reports a problem that does not end the command.
-pub fn warn(message: &str) {
+pub(crate) fn warn(message: &str) {
     if is_json() {
         return tracing::warn!("{message}");
     }
@@ -193,7 +193,7 @@ pub fn warn(message: &str) {
 }
 
 /// Writes an informational message to stderr.
-pub fn note(message: &str) {
+pub(crate) fn note(message: &str) {
     if is_json() {
         return tracing::info!("{message}");
     }
@@ -206,7 +206,7 @@ fn safe_lines(text: &str) -> String {
 }
 
 /// Prints a usage error or the requested help.
-pub fn refused(error: &clap::Error, env: &Env) {
+pub(crate) fn refused(error: &clap::Error, env: &Env) {
     if !error.use_stderr() {
         // Print the help text, ignoring errors such as a closed pipe.
         drop(error.print());
@@ -218,7 +218,7 @@ pub fn refused(error: &clap::Error, env: &Env) {
 }
 
 /// Sends the log to stderr, filtered by the flags and `METAWATCH_LOG`.
-pub fn trace(output: &OutputFlags, env: &Env) {
+pub(crate) fn trace(output: &OutputFlags, env: &Env) {
     let default = match (output.verbose, output.quiet) {
         (true, _) => "metawatch=debug,async_nats=off",
         (_, true) => "metawatch=warn,async_nats=off",
@@ -253,7 +253,7 @@ pub fn trace(output: &OutputFlags, env: &Env) {
 static LOG_SUPPRESSED: AtomicBool = AtomicBool::new(false);
 
 /// Suppresses log output while the live view owns the terminal. Has no effect if stderr is redirected.
-pub fn hold_back(hold: bool) {
+pub(crate) fn hold_back(hold: bool) {
     LOG_SUPPRESSED.store(hold, Ordering::Relaxed);
 }
 
@@ -266,7 +266,7 @@ fn log_writer() -> Box<dyn Write> {
 }
 
 /// Writes a file atomically: a reader sees either the old or the new text.
-pub fn write_file(path: &Path, text: &str) -> Result<(), Failure> {
+pub(crate) fn write_file(path: &Path, text: &str) -> Result<(), Failure> {
     let failed = |why: &str| {
         let hint = "choose a file in an existing directory that this user can write to";
         Failure::new(FailureKind::Io, format!("cannot write {}: {why}", path.display()), hint)

@@ -43,15 +43,15 @@ const CLOSE_MAX: Duration = Duration::from_millis(500);
 
 /// The result of the last epoch.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub(crate) struct Seen {
     /// The state of the system.
-    pub status: Arc<SystemStatus>,
+    pub(crate) status: Arc<SystemStatus>,
     /// The error, if the poll failed.
-    pub trouble: Option<String>,
+    pub(crate) trouble: Option<String>,
 }
 
 /// Polls the system continuously for the live view.
-pub struct Observer {
+pub(crate) struct Observer {
     poller: Poller,
     pipeline: Pipeline,
     chosen: ChosenGroups,
@@ -68,17 +68,8 @@ pub struct Observer {
 
 impl Observer {
     /// Connects and runs the first epoch. Fails if that poll fails, or if a requested group doesn't exist.
-    pub async fn start(
-        config: &ConnectConfig,
-        settings: Settings,
-        chosen: ChosenGroups,
-    ) -> Result<(Self, Seen), Failure> {
-        Self::start_with_assets(config, settings, chosen, None).await
-    }
-
-    /// Like [`Self::start`], but also checks the streams and consumers if the watchers' subject `prefix` is
-    /// given.
-    pub(crate) async fn start_with_assets(
+    /// Streams and consumers are checked too if the watchers' subject `prefix` is given.
+    pub(crate) async fn start(
         config: &ConnectConfig,
         settings: Settings,
         chosen: ChosenGroups,
@@ -248,7 +239,7 @@ impl Observer {
 }
 
 /// Runs the full-screen view until the user quits or `stopped` completes.
-pub async fn on_terminal(
+pub(crate) async fn on_terminal(
     (observer, first): (Observer, Seen),
     only_problems: bool,
     style: Style,
@@ -298,11 +289,11 @@ pub async fn on_terminal(
 
 /// A callback that receives every status, plus a line of text if the status has changed. It returns false
 /// when the output is closed.
-pub type Tell<'a> = dyn FnMut(&SystemStatus, Option<Line>) -> Result<bool, Failure> + 'a;
+pub(crate) type Tell<'a> = dyn FnMut(&SystemStatus, Option<Line>) -> Result<bool, Failure> + 'a;
 
 /// Passes each status to `emit`, for output without a terminal, until the output is closed or `stopped`
 /// completes.
-pub async fn in_lines(
+pub(crate) async fn in_lines(
     (observer, first): (Observer, Seen),
     stopped: impl Future<Output = ()>,
     emit: &mut Tell<'_>,

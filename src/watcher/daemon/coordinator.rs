@@ -116,6 +116,7 @@ impl Coordinator {
     }
 
     /// The version of the replicated state that this watcher holds.
+    #[cfg(test)]
     pub(super) fn version(&self) -> Option<&StateVersion> {
         self.election.version()
     }

@@ -38,7 +38,7 @@ const PAYLOAD_MIN: usize = 1_024;
 
 /// When an event counts as delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// An event is delivered once a server has received it. Only connected subscribers get it.
     #[default]
     Core,
@@ -69,9 +69,9 @@ impl PublishPermission {
 
 /// The outbox, and the state of the connection that its events go over.
 #[derive(Clone, Debug)]
-pub struct Dispatcher {
+pub(crate) struct Dispatcher {
     /// The events that wait for delivery.
-    pub outbox: Outbox,
+    pub(crate) outbox: Outbox,
     mode: Mode,
     /// Whether alerts are published on the polling connection. If so, a reply to the next poll confirms their
     /// delivery.
@@ -97,7 +97,7 @@ pub struct Dispatcher {
 
 impl Dispatcher {
     /// Creates a dispatcher with an empty outbox. `shared`: alerts go over the polling connection.
-    pub fn new(mode: Mode, shared: bool, prefix: &str) -> Self {
+    pub(crate) fn new(mode: Mode, shared: bool, prefix: &str) -> Self {
         Self {
             outbox: Outbox::new(OUTBOX_MAX),
             mode,
@@ -118,7 +118,7 @@ impl Dispatcher {
 
     /// Adds a new event. If a server has just stopped, the event is published twice, because that server's
     /// clients may be reconnecting. JetStream mode needs no repeat, since the stream keeps the event.
-    pub fn enqueue(&mut self, outgoing: Outgoing, now: Stamp) {
+    pub(crate) fn enqueue(&mut self, outgoing: Outgoing, now: Stamp) {
         let clients_reconnecting =
             self.stopped.is_some_and(|at| now.since(at) <= CLIENT_RECONNECT_TIME) && self.mode == Mode::Core;
         self.outbox.enqueue(outgoing, clients_reconnecting.then(|| now.plus(CLIENT_RECONNECT_TIME)));
@@ -126,7 +126,7 @@ impl Dispatcher {
 
     /// Records that a server has announced its shutdown, so that the next events are published twice for its
     /// reconnecting clients.
-    pub fn server_stopped(&mut self, at: Stamp) {
+    pub(crate) fn server_stopped(&mut self, at: Stamp) {
         let later = |before: &Stamp| before.has_reached(at);
         if !self.stopped.as_ref().is_some_and(later) {
             self.stopped = Some(at);
@@ -134,7 +134,7 @@ impl Dispatcher {
     }
 
     /// Whether no request to confirm a delivery, and no JetStream publish, is still waiting for its reply.
-    pub fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         match self.mode {
             Mode::JetStream => self.outbox.in_flight() == 0,
             Mode::Core => !self.busy,
@@ -142,7 +142,7 @@ impl Dispatcher {
     }
 
     /// Handles the result of a delivery attempt, or a change to the connection that alerts are published on.
-    pub fn receive(&mut self, report: DeliveryReport, now: Stamp, lines: &mut Vec<Line>) {
+    pub(crate) fn receive(&mut self, report: DeliveryReport, now: Stamp, lines: &mut Vec<Line>) {
         match report {
             DeliveryReport::Link(connection) => self.connection(connection, lines),
             DeliveryReport::Published(published) => self.published(published, now),
@@ -178,7 +178,7 @@ impl Dispatcher {
     }
 
     /// Handles a permissions error on the polling connection, if alerts are published on it.
-    pub fn receive_link_news(&mut self, news: &LinkNews, now: Stamp, lines: &mut Vec<Line>) {
+    pub(crate) fn receive_link_news(&mut self, news: &LinkNews, now: Stamp, lines: &mut Vec<Line>) {
         if let LinkNews::Refused { subject, publish: true } = news
             && self.shared
         {
@@ -189,7 +189,7 @@ impl Dispatcher {
     /// Uses a finished poll to confirm the events that were published on the same connection before `opened`.
     /// A server handles a connection's messages in order, so any reply to the poll proves that our server
     /// received those events.
-    pub fn epoch_ended(&mut self, answered: bool, generation: u64, opened: Stamp) {
+    pub(crate) fn epoch_ended(&mut self, answered: bool, generation: u64, opened: Stamp) {
         if self.shared && self.mode == Mode::Core && answered {
             self.confirm(generation, opened);
         }
@@ -307,7 +307,7 @@ impl Dispatcher {
     }
 
     /// Publishes whatever may be published now.
-    pub fn advance(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
+    pub(crate) fn advance(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
         self.outbox.wake(now);
         self.paused.take_if(|until| now.has_reached(*until));
         if !self.connection.up || self.paused.is_some() || !self.alerts.may_publish(now) {
@@ -378,12 +378,12 @@ impl Dispatcher {
     /// Whether the server has recently rejected alerts, and has accepted none since. This stays true for much
     /// longer than the retry delay, because watchers that all lack the publish permission would otherwise
     /// keep passing the active role to each other.
-    pub fn is_refused(&self, now: Stamp) -> bool {
+    pub(crate) fn is_refused(&self, now: Stamp) -> bool {
         self.alerts.denied_at.is_some_and(|denied_at| now.since(denied_at) < DENIAL_EXPIRES_AFTER)
     }
 
     /// Whether there is a connection for alerts.
-    pub fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         self.connection.up
     }
 
@@ -404,12 +404,12 @@ impl Dispatcher {
     }
 
     /// How many events were shortened to the size that the server accepts.
-    pub fn shortened(&self) -> u64 {
+    pub(crate) fn shortened(&self) -> u64 {
         self.shortened
     }
 
     /// Logs the events that were dropped.
-    pub fn log_losses(&mut self, lines: &mut Vec<Line>) {
+    pub(crate) fn log_losses(&mut self, lines: &mut Vec<Line>) {
         let dropped = self.outbox.dropped();
         for (id, loss) in self.outbox.take_losses() {
             lines.push(Line::warn(format!("dropped alert event {id} ({dropped} so far): {loss}")));
@@ -417,7 +417,7 @@ impl Dispatcher {
     }
 
     /// Returns the next time at which an event is due to be published again, if any.
-    pub fn next_due(&self, now: Stamp) -> Option<Stamp> {
+    pub(crate) fn next_due(&self, now: Stamp) -> Option<Stamp> {
         let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
         let due = self.outbox.next_due(now).filter(|_| self.connection.up);
         due.into_iter().chain(self.paused).reduce(earlier)

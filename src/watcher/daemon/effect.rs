@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::value::RawValue;
 
 use super::loss_counters::LossKind;
-pub use crate::base::log::{Level, Line};
+pub(crate) use crate::base::log::{Level, Line};
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
@@ -70,7 +70,7 @@ pub(crate) enum Wake {
 
 /// A delivery result, or a change to the alert connection.
 #[derive(Clone, Debug)]
-pub enum DeliveryReport {
+pub(crate) enum DeliveryReport {
     /// The connection for alerts was replaced, or its state has changed.
     Link(AlertLink),
     /// Which events of a batch the NATS client accepted for sending.
@@ -101,20 +101,20 @@ pub enum DeliveryReport {
 
 /// The result of an epoch, with the state and events of the polling connection.
 #[derive(Clone, Debug)]
-pub struct EpochEnd {
+pub(crate) struct EpochEnd {
     /// The replies that the epoch collected.
-    pub gathered: EpochData,
+    pub(crate) gathered: EpochData,
     /// The connection's generation when the epoch ended.
-    pub generation: u64,
+    pub(crate) generation: u64,
     /// The connected server's `max_payload`, in bytes.
-    pub max_payload: usize,
+    pub(crate) max_payload: usize,
     /// The polling connection's reconnects and permissions errors that the daemon hasn't received yet.
-    pub news: Vec<LinkNews>,
+    pub(crate) news: Vec<LinkNews>,
 }
 
 /// An event on the polling connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LinkNews {
+pub(crate) enum LinkNews {
     /// The client has reconnected.
     Connected,
     /// The server reported a permissions violation.
@@ -128,31 +128,31 @@ pub enum LinkNews {
 
 /// The state of the connection that alerts are published on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AlertLink {
+pub(crate) struct AlertLink {
     /// The connection's generation, which increases with every reconnect.
-    pub generation: u64,
+    pub(crate) generation: u64,
     /// Whether the client is connected.
-    pub up: bool,
+    pub(crate) up: bool,
     /// The connected server's `max_payload`, in bytes.
-    pub max_payload: usize,
+    pub(crate) max_payload: usize,
 }
 
 /// What the NATS client did with a batch of events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Published {
+pub(crate) struct Published {
     /// The connection's generation, which increases with every reconnect.
-    pub generation: u64,
+    pub(crate) generation: u64,
     /// The outbox positions of the events that the client accepted, each with the time.
-    pub accepted: Vec<(u64, Stamp)>,
+    pub(crate) accepted: Vec<(u64, Stamp)>,
     /// The outbox positions of the events that the client could not accept, which will be retried.
-    pub not_accepted: Vec<u64>,
+    pub(crate) not_accepted: Vec<u64>,
     /// The outbox positions of the events that can never be published, each with the reason.
-    pub impossible: Vec<(u64, String)>,
+    pub(crate) impossible: Vec<(u64, String)>,
 }
 
 /// The result of sending an event to a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Stored {
+pub(crate) enum Stored {
     /// The stream has stored the event, now or earlier.
     Done,
     /// The event is not stored yet and should be tried again.
@@ -210,7 +210,7 @@ pub(crate) enum Effect {
 
 /// An order to deliver events or heartbeats.
 #[derive(Clone, Debug)]
-pub enum Order {
+pub(crate) enum Order {
     /// Publish these events in this order. [`DeliveryReport::Published`] reports the result. With `confirm`,
     /// follow them with a request that confirms their delivery; [`DeliveryReport::Confirmed`] reports its
     /// outcome.

@@ -17,7 +17,7 @@ const LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 /// A kind of message or other data that a watcher has dropped or failed to handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LossKind {
+pub(crate) enum LossKind {
     /// Messages between watchers that were dropped because they were invalid or exceeded a limit.
     PeerMessages,
     /// Messages from other watchers that were ignored because of invalid values, an exceeded limit or an
@@ -73,7 +73,7 @@ impl LossKind {
     ];
 
     /// Returns this kind's key in the `lost` field of heartbeats.
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::PeerMessages => "peer_messages",
             Self::Disbelieved => "disbelieved",

@@ -86,13 +86,6 @@ impl Daemon {
         self.lines.push(line);
     }
 
-    /// Returns the status of the system and of this watcher. Returns `None` before the first epoch and while
-    /// this watcher isn't polling, so that stale results are never shown. `login` holds the authentication
-    /// flags to include in suggested `nats` commands.
-    pub fn status(&self, login: &str, limits: Limits, now: Stamp) -> Option<SystemStatus> {
-        Some(self.status_of(&self.assessment(now)?, login, limits))
-    }
-
     fn assessment(&self, now: Stamp) -> Option<Assessment<'_>> {
         Some(Assessment::new(self.current(now)?, self.pipeline.alert_table()))
     }
@@ -103,7 +96,7 @@ impl Daemon {
     }
 
     /// Returns the result of the last epoch, unless that is outdated or this watcher has stopped polling.
-    pub fn current(&self, now: Stamp) -> Option<&Step> {
+    pub(crate) fn current(&self, now: Stamp) -> Option<&Step> {
         let limit = FRESH.max(self.pipeline.settings().rules.interval * 4);
         let last = self.last().filter(|last| now.since(last.view.epoch.closed) <= limit);
         last.filter(|_| self.coordinator.collects(now))
@@ -111,7 +104,7 @@ impl Daemon {
 
     /// Returns the values for the metrics. `reconnects` is how often the polling connection was
     /// re-established.
-    pub fn numbers(&self, reconnects: u64, now: Stamp) -> Numbers {
+    pub(crate) fn numbers(&self, reconnects: u64, now: Stamp) -> Numbers {
         let settings = self.pipeline.settings();
         let interval = settings.rules.interval;
         let publishing = self.publishing();
@@ -132,7 +125,7 @@ impl Daemon {
     }
 
     /// Returns the data for the health endpoints and the service manager.
-    pub fn vitals(&self, now: Stamp) -> Vitals {
+    pub(crate) fn vitals(&self, now: Stamp) -> Vitals {
         Vitals {
             interval: self.pipeline.settings().rules.interval,
             complete: self.status_history.complete.map(|at| now.since(at)),

@@ -26,20 +26,20 @@ const STATUS_MAX: usize = 500;
 
 /// The state of a watcher, as reported to the service manager.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// Whether the watcher has completed a poll, or is a standby or reserve.
-    pub ready: bool,
+    pub(crate) ready: bool,
     /// Whether the watcher's epochs finish on time.
-    pub works: bool,
+    pub(crate) works: bool,
     /// Whether the watcher is shutting down.
-    pub stopping: bool,
+    pub(crate) stopping: bool,
     /// A human-readable status line.
-    pub status: String,
+    pub(crate) status: String,
 }
 
 impl Progress {
     /// The progress of a watcher that is looking for its first server.
-    pub fn connecting() -> Self {
+    pub(crate) fn connecting() -> Self {
         let status = "connecting to NATS (see the log for errors)".to_owned();
         Self { ready: false, works: true, stopping: false, status }
     }
@@ -47,7 +47,7 @@ impl Progress {
 
 impl Daemon {
     /// Returns this watcher's readiness and status line, for the service manager.
-    pub fn progress(&self, now: Stamp) -> Progress {
+    pub(crate) fn progress(&self, now: Stamp) -> Progress {
         let vitals = self.vitals(now);
         let role = self.role();
         let seen = self.last().map(|step| step.heartbeat.summary.as_str());
@@ -80,7 +80,7 @@ struct ReportedState {
 
 /// Decides what to report to the service manager.
 #[derive(Clone, Debug, Default)]
-pub struct Supervision {
+pub(crate) struct Supervision {
     /// The timeout of the service manager's watchdog, if it has one.
     watchdog: Option<Duration>,
     reported: ReportedState,
@@ -88,13 +88,13 @@ pub struct Supervision {
 
 impl Supervision {
     /// Creates a reporter. `watchdog` is the timeout of the service manager's watchdog, if it has one.
-    pub fn new(watchdog: Option<Duration>) -> Self {
+    pub(crate) fn new(watchdog: Option<Duration>) -> Self {
         Self { watchdog, reported: ReportedState::default() }
     }
 
     /// Passes the `sd_notify` message that is due, if any, to `send`. If `send` returns false, the message is
     /// repeated next time.
-    pub fn tell(&mut self, progress: &Progress, now: Stamp, send: impl FnOnce(&str) -> bool) {
+    pub(crate) fn tell(&mut self, progress: &Progress, now: Stamp, send: impl FnOnce(&str) -> bool) {
         let mut message = String::new();
         let mut reported = self.reported.clone();
         if progress.ready && !reported.ready {
@@ -130,7 +130,7 @@ impl Supervision {
 
     /// When to call [`Self::tell`] next if nothing else happens. Returns `None` before the first call, or if
     /// no periodic message is needed.
-    pub fn due(&self) -> Option<Stamp> {
+    pub(crate) fn due(&self) -> Option<Stamp> {
         let feeding = self.watchdog.map(|timeout| timeout / WATCHDOG_PINGS_PER_TIMEOUT);
         let every =
             feeding.into_iter().chain((!self.reported.ready).then_some(START_REPORTED_EVERY)).min()?;

@@ -24,20 +24,20 @@ const UNFINISHED_MAX: Duration = Duration::from_secs(10);
 
 /// One piece of a serialized [`ReplicatedState`], small enough for a single message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Chunk {
+pub(crate) struct Chunk {
     /// The version of the replicated state that this chunk belongs to.
-    pub version: StateVersion,
+    pub(crate) version: StateVersion,
     /// The index of this chunk, from 0.
-    pub index: usize,
+    pub(crate) index: usize,
     /// The total number of chunks.
-    pub count: usize,
+    pub(crate) count: usize,
     /// The chunk's text. Concatenated in order, the chunks form one JSON document.
-    pub text: String,
+    pub(crate) text: String,
 }
 
 /// Why a [`ReplicatedState`] cannot be sent to the other watchers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TooLarge {
+pub(crate) enum TooLarge {
     /// The server accepts messages of at most this many bytes, which is too few for any chunk.
     #[error("the server accepts messages of at most {0} bytes")]
     NoRoom(usize),

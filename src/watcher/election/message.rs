@@ -8,13 +8,13 @@ use super::{Role, STANDBYS};
 use crate::publish::replicated_state::{COUNT_MAX, NAME_MAX, StateVersion};
 
 /// The protocol version. Messages with any other version are rejected.
-pub const MESSAGE_VERSION: u32 = 3;
+pub(crate) const MESSAGE_VERSION: u32 = 3;
 /// The highest watcher count that a valid message may report.
 pub(super) const WATCHERS_MAX: u64 = 1 << 20;
 
 /// Which watchers a message is sent to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Audience {
+pub(crate) enum Audience {
     /// Every watcher, on `<prefix>.watcher.all`.
     All,
     /// The active watcher, the standbys and the candidates, which subscribe to the subjects of all others.
@@ -24,81 +24,81 @@ pub enum Audience {
 
 /// A message from one watcher to others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerMessage {
+pub(crate) struct PeerMessage {
     /// Which watchers the message is sent to.
     #[serde(skip)]
-    pub audience: Audience,
+    pub(crate) audience: Audience,
     /// The protocol version.
-    pub v: u32,
+    pub(crate) v: u32,
     /// The sender's instance ID, which changes at every restart.
-    pub instance: String,
+    pub(crate) instance: String,
     /// The name of the sender.
-    pub name: String,
+    pub(crate) name: String,
     /// The server that the sender is connected to; empty if unknown.
     #[serde(default)]
-    pub server: String,
+    pub(crate) server: String,
     /// When this was sent, in nanoseconds on the sender's monotonic clock. When the server echoes the message
     /// back, the sender renews its lease on the active role from this time.
-    pub sent_ns: i64,
+    pub(crate) sent_ns: i64,
     /// When the sender started, in nanoseconds since 1970.
-    pub started_ns: i64,
+    pub(crate) started_ns: i64,
     /// The sender's `--interval`, in milliseconds.
-    pub interval_ms: u64,
+    pub(crate) interval_ms: u64,
     /// The sender's role.
-    pub role: Role,
+    pub(crate) role: Role,
     /// Whether the sender is fit to be active: it sees the servers, has an alert connection, has not been
     /// denied permission to publish, and can save its state. A reserve doesn't poll, so it reports only the
     /// last two conditions.
-    pub sees_servers: bool,
+    pub(crate) sees_servers: bool,
     /// Whether the sender sees the servers and has an alert connection, but has no publish permission or
     /// can't save its state. Such a standby can still take over from an active watcher that has lost the
     /// servers or its alert connection.
     #[serde(default)]
-    pub unfit: bool,
+    pub(crate) unfit: bool,
     /// The sender's own term if it is active, or else the highest term that it has seen.
-    pub term: u64,
+    pub(crate) term: u64,
     /// The version of the sender's replicated state; absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<StateVersion>,
+    pub(crate) version: Option<StateVersion>,
     /// When a watcher without any state began the sender's replicated state, in nanoseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub origin_ns: Option<i64>,
+    pub(crate) origin_ns: Option<i64>,
     /// The version of a diverged replicated state that the sender also holds, for example from a partition.
     /// The active watcher should request and merge it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unmerged: Option<StateVersion>,
+    pub(crate) unmerged: Option<StateVersion>,
     /// Whether the sender is missing the current replicated state, or the inventory, incident history or
     /// restart records.
     #[serde(default)]
-    pub lacks_state: bool,
+    pub(crate) lacks_state: bool,
     /// Whether the sender is stepping down as the active watcher.
     #[serde(default)]
-    pub resigns: bool,
+    pub(crate) resigns: bool,
     /// Whether the sender is shutting down.
     #[serde(default)]
-    pub leaving: bool,
+    pub(crate) leaving: bool,
     /// The instance IDs of the standbys that the active watcher has chosen. A standby includes the same list
     /// in its own messages for as long as it receives the active watcher's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub standbys: Vec<String>,
+    pub(crate) standbys: Vec<String>,
     /// How many watchers the sender counts, including itself.
     #[serde(default)]
-    pub watchers: u64,
+    pub(crate) watchers: u64,
     /// The sender's request for another watcher's replicated state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asks: Option<StateRequest>,
+    pub(crate) asks: Option<StateRequest>,
     /// A chunk of a replicated state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub chunk: Option<Chunk>,
+    pub(crate) chunk: Option<Chunk>,
 }
 
 /// A request that another watcher send us a version of the replicated state that it has announced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StateRequest {
+pub(crate) struct StateRequest {
     /// The instance ID of the watcher that should respond.
-    pub holder: String,
+    pub(crate) holder: String,
     /// The requested version of the replicated state.
-    pub version: StateVersion,
+    pub(crate) version: StateVersion,
 }
 
 fn is_named(text: &str) -> bool {

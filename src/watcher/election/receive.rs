@@ -9,12 +9,12 @@ use crate::publish::replicated_state::StateVersion;
 
 impl Election {
     /// Records a heartbeat from the watcher with this instance ID.
-    pub fn receive_heartbeat(&mut self, instance: &str, now: Stamp) {
+    pub(crate) fn receive_heartbeat(&mut self, instance: &str, now: Stamp) {
         self.claims.receive_heartbeat(instance, instance == self.me.instance, now);
     }
 
     /// Handles a message from another watcher, or the echo of one of our own.
-    pub fn receive(&mut self, mut message: PeerMessage, now: Stamp) -> StateUpdate {
+    pub(crate) fn receive(&mut self, mut message: PeerMessage, now: Stamp) -> StateUpdate {
         if !message.is_valid() {
             self.refused += 1;
             return StateUpdate::Nothing;

@@ -63,7 +63,7 @@ impl Election {
 
     /// Returns the election message that is due to be sent to the other watchers, if any, and counts it as
     /// sent.
-    pub fn due_message(&mut self, now: Stamp) -> Option<PeerMessage> {
+    pub(crate) fn due_message(&mut self, now: Stamp) -> Option<PeerMessage> {
         let due = *self.next_message.get_or_insert(now);
         if !now.has_reached(due) {
             return None;
@@ -85,7 +85,7 @@ impl Election {
     }
 
     /// When to call [`Self::tick`] again, or to send a message, if nothing is received.
-    pub fn next_tick(&self, now: Stamp) -> Stamp {
+    pub(crate) fn next_tick(&self, now: Stamp) -> Stamp {
         let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
         let soonest = now.plus(Duration::from_millis(5));
         let role = match self.role {
@@ -106,7 +106,7 @@ impl Election {
 
     /// Returns the messages that carry the replicated state, if another watcher needs it now, and counts them
     /// as sent. None is larger than `max_payload` bytes.
-    pub fn state_messages(
+    pub(crate) fn state_messages(
         &mut self,
         now: Stamp,
         max_payload: usize,
@@ -141,17 +141,17 @@ impl Election {
     }
 
     /// Whether the replicated state has changed since it was sent to the standbys.
-    pub fn has_changed(&self) -> bool {
+    pub(crate) fn has_changed(&self) -> bool {
         self.role == Role::Active && self.replication.has_changed()
     }
 
     /// Marks the replicated state for sending again after a failed send.
-    pub fn send_again(&mut self) {
+    pub(crate) fn send_again(&mut self) {
         self.replication.send_again();
     }
 
     /// Returns the message that announces this watcher's shutdown.
-    pub fn farewell(&self, now: Stamp) -> PeerMessage {
+    pub(crate) fn farewell(&self, now: Stamp) -> PeerMessage {
         PeerMessage { leaving: true, asks: None, ..self.message_now(now) }
     }
 }

@@ -30,7 +30,7 @@ const ROUTE_CHECK_SETTLE: Duration = Duration::from_millis(250);
 
 impl History {
     /// Plans the next epoch: the servers that should respond, the servers to wait for, and the timeout.
-    pub fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
+    pub(crate) fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
         self.plan_with_routes(number, now, timeout, BTreeSet::new())
     }
 

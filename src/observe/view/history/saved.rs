@@ -38,7 +38,7 @@ const DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// One watcher's history of the servers, saved so that another watcher can take over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedHistory {
+pub(crate) struct SavedHistory {
     v: u32,
     groups: Vec<SavedGroup>,
     /// The clusters to which servers have reported gateway connections.
@@ -48,15 +48,15 @@ pub struct SavedHistory {
 
 /// What a saved alert reveals about a group before the first epoch: the affected peer and the group's size.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AlertedGroup {
+pub(crate) struct AlertedGroup {
     /// The key of the group.
-    pub group: Name,
+    pub(crate) group: Name,
     /// The group's domain.
-    pub domain: Name,
+    pub(crate) domain: Name,
     /// The peer that the alert is about, with its name; `None` if the alert is about the whole group.
-    pub peer: Option<(PeerId, Name)>,
+    pub(crate) peer: Option<(PeerId, Name)>,
     /// The meta group's last committed size, and its quorum.
-    pub size: Option<(u64, u64)>,
+    pub(crate) size: Option<(u64, u64)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,7 +139,9 @@ pub(crate) fn is_possible_size((size, quorum): &(u64, u64)) -> bool {
 }
 
 /// Deserializes a saved history. Returns `None` if it has another format version or is invalid.
-pub fn read_leniently<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SavedHistory>, D::Error> {
+pub(crate) fn read_leniently<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<SavedHistory>, D::Error> {
     let document = Option::<serde_json::Value>::deserialize(deserializer)?;
     let read = document.and_then(|document| serde_json::from_value::<SavedHistory>(document).ok());
     Ok(read.filter(SavedHistory::is_valid))
@@ -156,7 +158,7 @@ impl SavedHistory {
     }
 
     /// Whether two saved histories are equal, ignoring the ages and counts that change with every epoch.
-    pub fn tells_the_same(&self, other: &Self) -> bool {
+    pub(crate) fn tells_the_same(&self, other: &Self) -> bool {
         self.groups.len() == other.groups.len()
             && self.gateways == other.gateways
             && self.groups.iter().zip(&other.groups).all(|(one, other)| one.equals_ignoring_ages(other))
@@ -368,7 +370,7 @@ impl SavedServer {
 
 impl History {
     /// Restores the groups and peers that saved alerts name, without overwriting what epochs have shown.
-    pub fn remember(&mut self, remembered: impl IntoIterator<Item = AlertedGroup>, now: Stamp) {
+    pub(crate) fn remember(&mut self, remembered: impl IntoIterator<Item = AlertedGroup>, now: Stamp) {
         for reported in remembered {
             let mut group = self.take(&reported.group);
             group.settled = false;
@@ -393,7 +395,7 @@ impl History {
     }
 
     /// Returns what another watcher needs to continue in place of this one.
-    pub fn save(&self, now: Stamp) -> SavedHistory {
+    pub(crate) fn save(&self, now: Stamp) -> SavedHistory {
         let (mut bytes, mut peers) = (0, 0);
         // Groups that are known only from saved alerts are left out: the next watcher receives those alerts
         // too, and restores the groups from them.
@@ -411,7 +413,7 @@ impl History {
     }
 
     /// Restores another watcher's saved history, except where this watcher has newer information.
-    pub fn restore(&mut self, saved: SavedHistory, at: HistoryTimes) {
+    pub(crate) fn restore(&mut self, saved: SavedHistory, at: HistoryTimes) {
         if self.last_informative.is_none_or(|last| at.confirmed.has_reached(last)) {
             self.last_informative = Some(at.confirmed);
         }

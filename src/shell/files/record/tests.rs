@@ -112,7 +112,7 @@ async fn recording_starts_new_line_after_truncated_line() {
     let path = home.path().join("r.ndjson");
     std::fs::write(&path, "{\"v\":1,\"epoch\":1,\"repl").unwrap();
     for number in [2, 3] {
-        let mut recorder = Recorder::open(&path, Duration::from_secs(2)).unwrap();
+        let mut recorder = Recorder::open(&path, Duration::from_secs(2), Rotation::default()).unwrap();
         let gathered = crate::observe::epoch::Epoch::open(plan(number), at(0)).close(at(1), Ended::Deadline);
         recorder.record(&gathered, Capture::default());
         recorder.finish(Duration::from_secs(10)).await;
@@ -127,7 +127,8 @@ async fn recording_starts_new_line_after_truncated_line() {
 #[test]
 fn unwritable_path_fails_with_hint() {
     let failure =
-        Recorder::open(Path::new("/nowhere/at/all.ndjson"), Duration::from_secs(2)).expect_err("a failure");
+        Recorder::open(Path::new("/nowhere/at/all.ndjson"), Duration::from_secs(2), Rotation::default())
+            .expect_err("a failure");
     assert_eq!(failure.kind(), FailureKind::Io);
     assert!(failure.to_string().contains("/nowhere/at/all.ndjson"), "{failure}");
     assert!(failure.hint().contains("--record"));

@@ -5,17 +5,17 @@ use crate::observe::epoch::BYTES_MAX;
 
 /// The raw payloads that arrived in time for one epoch. Together they are limited to [`BYTES_MAX`].
 #[derive(Clone, Debug, Default)]
-pub struct Capture {
+pub(crate) struct Capture {
     /// The name of the server that the collector was connected to.
-    pub connected_to: String,
+    pub(crate) connected_to: String,
     /// The replies to `JSZ`.
-    pub replies: Vec<Vec<u8>>,
+    pub(crate) replies: Vec<Vec<u8>>,
     /// The replies to `STATSZ`.
-    pub statsz: Vec<Vec<u8>>,
+    pub(crate) statsz: Vec<Vec<u8>>,
     /// The events: arrival time, subject and payload.
-    pub events: Vec<(Stamp, String, Vec<u8>)>,
+    pub(crate) events: Vec<(Stamp, String, Vec<u8>)>,
     /// How many payloads were omitted because the capture had reached its size limit.
-    pub left_out: u64,
+    pub(crate) left_out: u64,
     bytes: usize,
 }
 

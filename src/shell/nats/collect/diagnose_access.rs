@@ -8,7 +8,7 @@ use crate::shell::failure::{Failure, FailureKind};
 
 /// Why metawatch cannot poll the servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub(crate) enum Trouble {
     /// The `JSZ` request had no responders, so the user is not in the system account.
     NotSystemAccount,
     /// The user may not publish the `JSZ` request.
@@ -39,7 +39,7 @@ impl Trouble {
 
     /// Converts this problem into a user-facing error, whose hint may mention the connection's
     /// `inbox_prefix`.
-    pub fn failure(self, inbox_prefix: &str) -> Failure {
+    pub(crate) fn failure(self, inbox_prefix: &str) -> Failure {
         match self {
             Self::NotSystemAccount => Failure::new(
                 FailureKind::NotSystemAccount,
@@ -81,7 +81,7 @@ impl Trouble {
 
 /// Tracks across epochs whether metawatch can poll the servers, and logs each change once.
 #[derive(Debug, Default)]
-pub struct Access {
+pub(crate) struct Access {
     logged: Option<Trouble>,
     silent: u32,
     /// The client's connection count at the last poll that got replies. It shows whether polling has ever
@@ -99,7 +99,7 @@ const SILENT_EPOCHS_MAX_AFTER_SUCCESS: u32 = 5;
 impl Access {
     /// Records the outcome of a poll, and logs when polling starts failing or recovers. `trouble` is `None`
     /// if the poll got replies. `generation` is the client's connection count.
-    pub fn take(&mut self, trouble: Option<Trouble>, generation: u64, inbox_prefix: &str) {
+    pub(crate) fn take(&mut self, trouble: Option<Trouble>, generation: u64, inbox_prefix: &str) {
         self.silent = if trouble == Some(Trouble::NoReply) { self.silent.saturating_add(1) } else { 0 };
         let has_worked = self.last_working_generation == Some(generation);
         let silent_epochs_max = if has_worked { SILENT_EPOCHS_MAX_AFTER_SUCCESS } else { SILENT_EPOCHS_MAX };

@@ -13,7 +13,7 @@ use crate::shell::nats::connect::{Link, LinkEvent};
 
 /// A message or a connection event from the transport.
 #[derive(Debug)]
-pub enum Incoming {
+pub(crate) enum Incoming {
     /// A message on the inbox.
     Reply(Message),
     /// A server event: a shutdown, lame duck mode, or a storage or membership advisory.
@@ -26,7 +26,7 @@ pub enum Incoming {
 
 /// What the collector subscribes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Subscription {
+pub(crate) enum Subscription {
     /// The replies: `<inbox>.*.*`.
     Inbox,
     /// `$SYS.SERVER.*.SHUTDOWN`.
@@ -40,7 +40,7 @@ pub enum Subscription {
 }
 
 /// The connection to the servers. Tests use their own implementation.
-pub trait Transport {
+pub(crate) trait Transport {
     /// Waits for the next message or connection event. Cancel safe.
     fn next(&mut self) -> impl Future<Output = Incoming>;
     /// Returns a message or connection event that has already arrived, without waiting.
@@ -67,7 +67,7 @@ pub trait Transport {
 
 /// The transport over a NATS connection.
 #[derive(Debug)]
-pub struct NatsTransport {
+pub(crate) struct NatsTransport {
     link: Link,
     inbox: String,
     replies: Option<Subscriber>,
@@ -79,7 +79,7 @@ pub struct NatsTransport {
 
 impl NatsTransport {
     /// Takes over the connection. It has no subscriptions yet.
-    pub fn new(link: Link) -> Self {
+    pub(crate) fn new(link: Link) -> Self {
         let inbox = link.client.new_inbox();
         Self {
             link,
@@ -93,7 +93,7 @@ impl NatsTransport {
     }
 
     /// Returns the client, for publishing.
-    pub fn client(&self) -> &Client {
+    pub(crate) fn client(&self) -> &Client {
         &self.link.client
     }
 }

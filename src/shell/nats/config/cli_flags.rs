@@ -34,7 +34,7 @@ impl ConnectConfig {
     /// Returns the flags with which the `nats` CLI reaches the same servers as the same user: a context, or
     /// else the servers, the user name and the paths of files. A password or a token is left out; the CLI
     /// takes it from its variables.
-    pub fn login(&self) -> String {
+    pub(crate) fn login(&self) -> String {
         let servers: Vec<&str> = self.servers.iter().map(ServerAddr::as_url_str).collect();
         let servers = servers.join(",");
         // The list may have been narrowed to a `nats://` address, which on its own would allow plain text.

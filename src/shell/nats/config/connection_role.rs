@@ -5,7 +5,7 @@ use crate::shell::failure::Failure;
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ConnectionRole {
+pub(crate) enum ConnectionRole {
     /// To monitor the servers, or to run a one-shot command.
     #[default]
     Watching,
@@ -15,7 +15,7 @@ pub enum ConnectionRole {
 
 impl ConnectionRole {
     /// Returns the prefix of log messages about the connection.
-    pub fn prefix(self) -> &'static str {
+    pub(crate) fn prefix(self) -> &'static str {
         match self {
             Self::Watching => "",
             Self::Alerts => "alerts: ",
@@ -23,7 +23,7 @@ impl ConnectionRole {
     }
 
     /// Describes the account that the connection's user should belong to.
-    pub fn account(self) -> &'static str {
+    pub(crate) fn account(self) -> &'static str {
         match self {
             Self::Watching => "the system account",
             Self::Alerts => "the subscribers' account",
@@ -41,7 +41,7 @@ impl ConnectionRole {
 
     /// Rewrites the flag names in a failure for this connection, such as `--user` to `--alert-user`.
     #[must_use]
-    pub fn word(self, failure: Failure) -> Failure {
+    pub(crate) fn word(self, failure: Failure) -> Failure {
         match self {
             Self::Watching => failure,
             Self::Alerts => {

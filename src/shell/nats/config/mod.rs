@@ -20,11 +20,12 @@ mod shown;
 #[cfg(test)]
 mod tests;
 
-pub use connection_role::ConnectionRole;
-pub use flags::ConnectFlags;
+pub(crate) use connection_role::ConnectionRole;
+pub(crate) use flags::ConnectFlags;
 #[cfg(feature = "cli")]
 pub(crate) use flags::parse_server_flag;
-pub use secret::{Env, Secret, SecretSource};
+pub use secret::Env;
+pub(crate) use secret::{Secret, SecretSource};
 pub(crate) use secret::{reason, resolve_secret, unreadable};
 pub(crate) use shown::shown_path;
 
@@ -49,10 +50,10 @@ const PING_BASE_MAX: Duration = Duration::from_secs(2);
 
 /// Everything that is needed to connect. Its `Debug` output contains no secret.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ConnectConfig {
+pub(crate) struct ConnectConfig {
     /// The servers, in the order in which they are tried. There is at least one, and no URL contains
     /// credentials.
-    pub servers: Vec<ServerAddr>,
+    pub(crate) servers: Vec<ServerAddr>,
     /// An address to try before `servers`, usually one that another connection is already using. It may have
     /// been advertised by the cluster instead of configured.
     pub(crate) preferred: Option<ServerAddr>,
@@ -61,34 +62,34 @@ pub struct ConnectConfig {
     /// Whether the user has been found to be an admin of the system account.
     pub(crate) is_admin: bool,
     /// The credentials.
-    pub auth: Auth,
+    pub(crate) auth: Auth,
     /// A token that is sent in addition to the credentials, for auth callouts.
     pub(crate) token: Option<SecretSource>,
     /// The credentials to try if the server rejects `auth`.
     pub(crate) alternative_auth: Vec<AlternativeAuth>,
     /// The TLS settings.
-    pub tls: Tls,
+    pub(crate) tls: Tls,
     /// Whether the configured list has a `tls://` or `wss://` address, which requires TLS for all servers.
     /// This stays set when `servers` is narrowed to one address. `nats://` isn't rewritten to `tls://`,
     /// because the default state file is named after the addresses.
     pub(crate) list_requires_tls: bool,
     /// The prefix of the reply subjects.
-    pub inbox_prefix: String,
+    pub(crate) inbox_prefix: String,
     /// Whether the user's permissions require [`SHIPPED_INBOX`], the inbox prefix of our example
     /// configurations, instead of `_INBOX`. The first connection detects this for all clones of the
     /// configuration. `None` if a prefix was set explicitly.
     pub(crate) needs_shipped_inbox: Option<Arc<OnceLock<bool>>>,
     /// The name of the connection, as servers list it.
-    pub name: String,
+    pub(crate) name: String,
     /// How long to wait for a connection.
-    pub timeout: Duration,
+    pub(crate) timeout: Duration,
     /// How long the connection may be idle before the client sends a ping. It is closed after three such
     /// intervals without incoming data.
-    pub ping_interval: Duration,
+    pub(crate) ping_interval: Duration,
     /// What the connection is for.
-    pub role: ConnectionRole,
+    pub(crate) role: ConnectionRole,
     /// The nats CLI context that was used, if any.
-    pub context: Option<String>,
+    pub(crate) context: Option<String>,
     /// Which context flags a `nats` command in our advice needs in order to connect in the same way.
     pub(crate) cli_context: CliContext,
     /// A shell expression that stands for the password or token in suggested commands, such as
@@ -98,7 +99,7 @@ pub struct ConnectConfig {
 
 /// The authentication method and its credentials.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Auth {
+pub(crate) enum Auth {
     /// No credentials: the server requires none, has a `no_auth_user`, or identifies the client by its
     /// certificate.
     #[default]
@@ -127,25 +128,25 @@ pub enum Auth {
 
 /// How to encrypt the connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tls {
+pub(crate) struct Tls {
     /// The CA certificates to trust instead of the system's.
-    pub ca: Option<PathBuf>,
+    pub(crate) ca: Option<PathBuf>,
     /// Client certificate and its private key.
-    pub client: Option<(PathBuf, PathBuf)>,
+    pub(crate) client: Option<(PathBuf, PathBuf)>,
     /// Whether to perform the TLS handshake before the server sends `INFO`.
-    pub first: bool,
+    pub(crate) first: bool,
 }
 
 impl Tls {
     /// Whether TLS is mandatory. Anyone who configures certificates expects encryption.
-    pub fn required(&self) -> bool {
+    pub(crate) fn required(&self) -> bool {
         self.first || self.ca.is_some() || self.client.is_some()
     }
 }
 
 impl ConnectConfig {
     /// Resolves flags, variables and the context. Reads the context file and `file://` secrets, nothing else.
-    pub fn resolve(flags: &ConnectFlags, env: &Env) -> Result<Self, Failure> {
+    pub(crate) fn resolve(flags: &ConnectFlags, env: &Env) -> Result<Self, Failure> {
         let own = Layer::of_variables(SettingSource::OwnVariables, env);
         let nats = Layer::of_variables(SettingSource::NatsVariables, env);
         Self::of_layers(vec![Layer::of_flags(flags), own, nats], env, ConnectionRole::Watching)
@@ -157,7 +158,7 @@ impl ConnectConfig {
     /// Besides the replies, the watcher receives its own messages twice per interval, so the connection
     /// survives a busy server that pauses for less than two intervals.
     #[must_use]
-    pub fn watching_every(&self, interval: Duration) -> Self {
+    pub(crate) fn watching_every(&self, interval: Duration) -> Self {
         let interval = interval.clamp(PING_BASE_MIN, PING_BASE_MAX);
         Self { ping_interval: interval * 5 / 6, ..self.clone() }
     }
@@ -229,7 +230,7 @@ impl ConnectConfig {
     /// Returns the configuration of the alert connection, which uses another account. If `flags` name neither
     /// servers nor a context, it inherits the servers and TLS settings from `self`. It never inherits the
     /// credentials, and environment variables don't apply.
-    pub fn for_alerts(&self, flags: &ConnectFlags, env: &Env) -> Result<Self, Failure> {
+    pub(crate) fn for_alerts(&self, flags: &ConnectFlags, env: &Env) -> Result<Self, Failure> {
         let flags = ConnectFlags { no_context: flags.context.is_none(), ..flags.clone() };
         let mut config = Self::of_layers(vec![Layer::of_flags(&flags)], env, ConnectionRole::Alerts)
             .map_err(|failure| {

@@ -14,11 +14,11 @@ use crate::shell::text_file::read_to_string;
 
 /// A text that never appears in `Debug` output or in an error.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Secret(String);
+pub(crate) struct Secret(String);
 
 impl Secret {
     /// Returns the text itself. Give it to the server, never to a person or a log.
-    pub fn expose(&self) -> &str {
+    pub(crate) fn expose(&self) -> &str {
         &self.0
     }
 }
@@ -61,13 +61,14 @@ impl Env {
     }
 
     /// Returns an environment with exactly these variables.
-    pub fn new<N: Into<String>, V: Into<String>>(variables: impl IntoIterator<Item = (N, V)>) -> Self {
+    #[cfg(any(test, fuzzing))]
+    pub(crate) fn new<N: Into<String>, V: Into<String>>(variables: impl IntoIterator<Item = (N, V)>) -> Self {
         let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into()));
         Self { variables: variables.collect(), account_home: None }
     }
 
     /// Returns the variable if it is set and not empty. An empty variable counts as not set everywhere.
-    pub fn variable(&self, name: &str) -> Option<&str> {
+    pub(crate) fn variable(&self, name: &str) -> Option<&str> {
         self.variables.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
@@ -77,7 +78,7 @@ impl Env {
     }
 
     /// Returns the home directory.
-    pub fn home(&self) -> Option<PathBuf> {
+    pub(crate) fn home(&self) -> Option<PathBuf> {
         self.variable("HOME").or_else(|| self.variable("USERPROFILE")).map(PathBuf::from)
     }
 
@@ -90,7 +91,7 @@ impl Env {
     /// Returns the nats CLI's configuration directory: `nats` in `$XDG_CONFIG_HOME` if that is absolute, and
     /// otherwise in `~/.config`. The CLI gets the home directory from the user's account, never from `HOME`
     /// (jsm.go 0.2, natscontext), so the account's home is used if `HOME` has no such directory.
-    pub fn contexts_home(&self) -> Option<PathBuf> {
+    pub(crate) fn contexts_home(&self) -> Option<PathBuf> {
         let named = self.variable("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
         if let Some(named) = named {
             return Some(named.join("nats"));
@@ -120,7 +121,7 @@ fn account_home() -> Option<PathBuf> {
 
 /// Where a secret comes from: a file that is read at every connect, or the text itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SecretSource {
+pub(crate) enum SecretSource {
     /// Read at every connect, so that a renewed file is used without a restart.
     File(PathBuf),
     /// Given directly: a password, a seed, or the text of a credentials file.

@@ -159,7 +159,7 @@ impl CredentialSource {
 }
 
 /// Returns the user that a JWT identifies, or `None` for other kinds of credentials.
-pub async fn jwt_user(auth: &Auth) -> Option<JwtUser> {
+pub(crate) async fn jwt_user(auth: &Auth) -> Option<JwtUser> {
     let credentials = CredentialSource::of(auth.clone()).credentials().await.ok()?;
     claims(&credentials.jwt?)
 }

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-pub use crate::doctor::Operation;
+pub(crate) use crate::doctor::Operation;
 
 use super::dial::Dialer;
 use super::servers::{Candidate, DisconnectReason, LostConnection, ServerPool};
@@ -21,7 +21,7 @@ use crate::shell::nats::config::ConnectionRole;
 
 /// Something that happened to the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LinkEvent {
+pub(crate) enum LinkEvent {
     /// Connected, for the first time or again.
     Connected,
     /// The connection is lost; the client is reconnecting.

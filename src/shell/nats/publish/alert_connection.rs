@@ -19,7 +19,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The connection that events are published on.
 #[derive(Debug)]
-pub enum AlertConnection {
+pub(crate) enum AlertConnection {
     /// The connection that is also used for polling.
     Shared(Client),
     /// A separate connection.
@@ -28,7 +28,7 @@ pub enum AlertConnection {
 
 /// A separate alert connection, which connects and reconnects in the background without blocking the watcher.
 #[derive(Debug)]
-pub struct Own {
+pub(crate) struct Own {
     link: Option<Link>,
     /// Whether [`AlertConnection::lend`] has already handed out this connection's client, which it does only
     /// once.
@@ -39,11 +39,6 @@ pub struct Own {
 }
 
 impl AlertConnection {
-    /// Starts a separate connection for alerts, which connects in the background.
-    pub fn own(config: ConnectConfig) -> Self {
-        Self::following_majority(config, watch::Sender::default().subscribe())
-    }
-
     /// Starts a separate connection for alerts. During a partition, `majority` holds the IDs of the servers
     /// on the majority side, and the connection fails over to one of them.
     pub(crate) fn following_majority(
@@ -61,17 +56,17 @@ impl AlertConnection {
     }
 
     /// Whether this is the polling connection, whose connection events are handled by the collector.
-    pub fn is_shared(&self) -> bool {
+    pub(crate) fn is_shared(&self) -> bool {
         matches!(self, Self::Shared(_))
     }
 
     /// Returns the client while it is connected.
-    pub fn client(&self) -> Option<Client> {
+    pub(crate) fn client(&self) -> Option<Client> {
         self.held().filter(|client| client.connection_state() == State::Connected).cloned()
     }
 
     /// Returns how many connections the client has had.
-    pub fn generation(&self) -> u64 {
+    pub(crate) fn generation(&self) -> u64 {
         self.held().map_or(0, |client| client.statistics().connects.load(Ordering::Relaxed))
     }
 
@@ -84,13 +79,13 @@ impl AlertConnection {
 
     /// Returns the separate connection's client on the first call after it has connected, and `None` on all
     /// other calls.
-    pub fn lend(&mut self) -> Option<Client> {
+    pub(crate) fn lend(&mut self) -> Option<Client> {
         let Self::Own(Own { link: Some(link), lent, .. }) = self else { return None };
         (!std::mem::replace(lent, true)).then(|| link.client.clone())
     }
 
     /// Returns how many connection events the separate alert connection dropped because its queue was full.
-    pub fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         match self {
             Self::Shared(_) => 0,
             Self::Own(own) => own.link.as_ref().map_or(0, Link::dropped),
@@ -98,7 +93,7 @@ impl AlertConnection {
     }
 
     /// Returns the inbox prefix of the separate connection.
-    pub fn inbox_prefix(&self) -> Option<&str> {
+    pub(crate) fn inbox_prefix(&self) -> Option<&str> {
         match self {
             Self::Shared(_) => None,
             Self::Own(own) => Some(&own.inbox_prefix),
@@ -106,7 +101,7 @@ impl AlertConnection {
     }
 
     /// Returns the next connection event of the separate connection, starting with `Connected`. Cancel safe.
-    pub async fn news(&mut self) -> LinkEvent {
+    pub(crate) async fn news(&mut self) -> LinkEvent {
         let Self::Own(own) = self else { return std::future::pending().await };
         while own.link.is_none()
             && let Some(done) = own.connecting.join_next().await
