@@ -12,24 +12,22 @@ mod conflict;
 mod data;
 mod key;
 mod last_announcements;
-mod last_replies;
 mod plan;
 mod servers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::observe::wire::{self, Advisory, AdvisoryKind, JetStream, Reject, Reply, Server, Statsz};
 use last_announcements::LastAnnouncements;
-use last_replies::DecodedReply;
 use servers::{PeerCoverage, PolledServers, ReceivedReplies};
 
 pub use conflict::{Conflict, ConflictKind};
 pub use data::{Counts, Ended, EpochData, Late, Respondent};
 pub use key::ServerKey;
-pub use last_replies::LastReplies;
 #[cfg(feature = "shell")]
 pub(crate) use plan::REPLY_WINDOW;
 pub use plan::{Expected, Plan};
@@ -133,25 +131,12 @@ pub struct Epoch {
     no_responders: bool,
     disconnected: bool,
     denied: bool,
-    last_replies: LastReplies,
-    /// Whether the last epoch expected the same servers.
-    expects_same_servers: bool,
-    /// Whether a server whose reply is otherwise unchanged reports a different load.
-    new_loads: bool,
 }
 
 impl Epoch {
     /// Opens the epoch at the moment when its requests are sent.
-    pub fn open(plan: Plan, now: Stamp) -> Self {
-        Self::open_after(plan, now, LastReplies::default())
-    }
-
-    /// Like [`Self::open`], but uses the cached replies of earlier epochs to save parsing. The result is the
-    /// same.
-    pub fn open_after(mut plan: Plan, now: Stamp, mut last_replies: LastReplies) -> Self {
-        last_replies.begin(plan.number);
+    pub fn open(mut plan: Plan, now: Stamp) -> Self {
         let servers = PolledServers::expected(std::mem::take(&mut plan.expected));
-        let expects_same_servers = last_replies.expects(servers.keys()) && !plan.learning;
         Self {
             plan,
             opened: now,
@@ -175,9 +160,6 @@ impl Epoch {
             no_responders: false,
             disconnected: false,
             denied: false,
-            last_replies,
-            expects_same_servers,
-            new_loads: false,
         }
     }
 
@@ -229,12 +211,7 @@ impl Epoch {
     }
 
     /// Closes the epoch.
-    pub fn close(self, now: Stamp, ended: Ended) -> EpochData {
-        self.close_with_replies(now, ended).0
-    }
-
-    /// Closes the epoch. Also returns the reply cache, which saves parsing in the next epoch.
-    pub fn close_with_replies(mut self, now: Stamp, ended: Ended) -> (EpochData, LastReplies) {
+    pub fn close(mut self, now: Stamp, ended: Ended) -> EpochData {
         // Also learn server names from unreadable messages.
         for server in self.rejects.iter().filter_map(|reject| reject.server.as_deref()) {
             self.servers.name(&ServerKey::of(server), &server.name);
@@ -252,7 +229,7 @@ impl Epoch {
         self.counts.conflicting = conflicts.len() as u64;
         conflicts.truncate(EXAMPLES_MAX);
         self.advisories.append(&mut self.elections);
-        let data = EpochData {
+        EpochData {
             number: self.plan.number,
             opened: self.opened,
             closed: now,
@@ -266,13 +243,11 @@ impl Epoch {
             announcements: self.announcements.in_order(),
             respondents,
             heard,
-            new_loads: self.new_loads,
             rejects: self.rejects,
             late: self.late,
             counts: self.counts,
             replies,
-        };
-        (data, self.last_replies)
+        }
     }
 
     /// Returns the time at which the epoch will end if nothing more arrives, and the reason.
@@ -329,8 +304,8 @@ impl Epoch {
         if epoch != self.plan.number {
             return self.receive_late(now, epoch, wire::decode_jsz(payload).map(|reply| reply.server));
         }
-        let read = match self.last_replies.read(epoch, payload) {
-            Ok(read) => read,
+        match wire::decode_jsz(payload) {
+            Ok(reply) => self.record_reply(now, Arc::new(reply)),
             Err(reject) => {
                 if let Some(server) = &reject.server {
                     let key = ServerKey::of(server);
@@ -339,27 +314,17 @@ impl Epoch {
                         self.unreadable.insert((key, server.id.clone()));
                     }
                 }
-                return self.reject(reject);
+                self.reject(reject);
             }
-        };
-        self.record_reply(now, read);
+        }
     }
 
-    fn record_reply(&mut self, now: Stamp, read: DecodedReply) {
-        let known = read.known();
-        let DecodedReply { reply, unchanged, new_load, hint, .. } = read;
-        self.new_loads |= new_load;
-        // Skip the reply's peer list if it is unchanged and the epoch already expects every peer in it.
-        if !(unchanged && self.expects_same_servers && self.last_replies.lists_expected(known)) {
-            let lists_expected = self.record_listed_peers(&reply);
-            self.last_replies.set_lists_expected(known, lists_expected);
-        }
+    fn record_reply(&mut self, now: Stamp, reply: Arc<Reply>) {
+        self.record_listed_peers(&reply);
         self.last_reply = self.last_reply.max(now);
-        let place = self.servers.place(ServerKey::of(&reply.server), hint);
-        self.last_replies.found(known, place);
+        let place = self.servers.place(ServerKey::of(&reply.server));
         self.servers.rename(place, &reply.server.name);
         let answered = self.servers.receive(place, now.since(self.opened));
-        answered.unchanged = unchanged;
         if let Some((reply, other)) = self.replies.record_reply(answered, reply) {
             self.counts.duplicate += 1;
             if !conflict::agree(&reply, &*other) {
@@ -449,27 +414,24 @@ impl Epoch {
 
     fn record_unreadable_reply(&mut self, now: Stamp, key: ServerKey) {
         self.last_reply = self.last_reply.max(now);
-        let place = self.servers.place(key, None);
+        let place = self.servers.place(key);
         self.servers.receive(place, now.since(self.opened));
     }
 
-    /// Records the peers that a leader lists, so that a first epoch waits for them too. Returns whether the
-    /// plan already expected all of them.
-    fn record_listed_peers(&mut self, reply: &Reply) -> bool {
-        let JetStream::Member(meta) = &reply.jetstream else { return true };
+    /// Records the peers that a leader lists, so that a first epoch waits for them too.
+    fn record_listed_peers(&mut self, reply: &Reply) {
+        let JetStream::Member(meta) = &reply.jetstream else { return };
         if self.plan.learning {
             self.peer_coverage.receive(reply, meta, &self.servers);
         }
         if meta.leader.as_ref() != Some(&reply.server.name) {
-            return true;
+            return;
         }
-        let mut expected = true;
         // Don't wait for a corrupt peer ID, because no server can respond with it.
         for row in meta.rows.iter().filter(|row| row.peer.is_valid()) {
             let key = ServerKey { domain: reply.server.domain.clone(), peer: row.peer };
-            expected &= self.servers.list(key, row.name.as_ref());
+            self.servers.list(key, row.name.as_ref());
         }
-        expected
     }
 }
 

@@ -18,7 +18,6 @@ mod json;
 mod lenient;
 mod shapes;
 mod statsz;
-mod template;
 pub(crate) mod version;
 
 use std::fmt;
@@ -28,7 +27,6 @@ use std::time::Duration;
 pub use advisory::{Advisory, AdvisoryKind, ELECTIONS, SUBJECTS as ADVISORIES, decode_advisory};
 pub use fields::FLAWS_MAX;
 pub use statsz::{RouteTo, Statsz};
-pub use template::{Changes, Template, Templates};
 pub use version::{Version, decides_alone, version};
 pub(crate) use version::{
     has_raftz, has_rescue, healthz_can_deadlock, hides_write_error_from_healthz, responds_in_lame_duck_mode,
@@ -88,22 +86,6 @@ pub struct Reply {
     pub flaws: Vec<String>,
 }
 
-impl Reply {
-    /// Whether both replies come from the same server process and are equal except for the sequence number,
-    /// the times since the last contacts, and the load. Never true for replies with flaws.
-    pub fn says_the_same(&self, other: &Self) -> bool {
-        let (one, two) = (&self.server, &other.server);
-        let same_run = one.peer == two.peer
-            && (&one.name, &one.id, &one.cluster, &one.domain, &one.version)
-                == (&two.name, &two.id, &two.cluster, &two.domain, &two.version);
-        let same_part = match (&self.jetstream, &other.jetstream) {
-            (JetStream::Member(one), JetStream::Member(two)) => one.says_the_same(two),
-            (one, two) => one == two,
-        };
-        same_run && same_part && self.flaws.is_empty() && other.flaws.is_empty()
-    }
-}
-
 /// A server's JetStream state, as the server reports it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(clippy::large_enum_variant, reason = "nearly every reply is that of a member")]
@@ -123,15 +105,6 @@ impl JetStream {
     /// Returns what a peer reports about its meta group.
     pub fn meta(&self) -> Option<&Meta> {
         if let Self::Member(meta) = self { Some(meta) } else { None }
-    }
-
-    fn meta_mut(&mut self) -> Option<&mut Meta> {
-        if let Self::Member(meta) = self { Some(meta) } else { None }
-    }
-
-    /// Returns the load of a peer.
-    pub fn usage(&self) -> Option<&Usage> {
-        self.meta().map(|meta| &meta.usage)
     }
 }
 
@@ -215,17 +188,6 @@ impl fmt::Debug for Reading {
 }
 
 impl Meta {
-    fn says_the_same(&self, other: &Self) -> bool {
-        let Self { cluster, leader, leader_id, rows, unreadable_rows, size, quorum_needed, rescue, usage: _ } =
-            self;
-        let same_row = |(one, two): (&Row, &Row)| Row { active_ns: two.active_ns, ..one.clone() } == *two;
-        (cluster, leader, leader_id) == (&other.cluster, &other.leader, &other.leader_id)
-            && (unreadable_rows, size) == (&other.unreadable_rows, &other.size)
-            && (quorum_needed, rescue) == (&other.quorum_needed, &other.rescue)
-            && rows.len() == other.rows.len()
-            && rows.iter().zip(&other.rows).all(same_row)
-    }
-
     /// Whether the reply contains no information about the group. Even a peer that knows no leader reports
     /// the size.
     fn is_uninformative(&self) -> bool {

@@ -131,7 +131,7 @@ pub(crate) async fn watch(
     let writer = state.map(|state| writer_of(state, saved)).transpose()?;
     let connection = first_connection(config, shutdown.as_mut(), &mut service_manager, &page, clock).await?;
     let Some(connection) = connection else { return Ok(()) };
-    let options = CollectorOptions { events: true, raw: recorder.is_some(), again: true };
+    let options = CollectorOptions { events: true, raw: recorder.is_some() };
     page.set_connection(config, connection.failover_handle());
     let inventory = InventoryTasks::start(config, connection.failover_handle(), clock, &settings.prefix);
     let rounds = Rounds::start(config, connection.failover_handle(), clock, &settings.prefix, run.inventory);

@@ -15,4 +15,3 @@ pub(crate) mod scenarios;
 pub(crate) mod status;
 mod subscriber;
 pub(crate) mod systems;
-pub(crate) mod unchanged;

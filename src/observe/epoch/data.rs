@@ -96,9 +96,6 @@ pub struct EpochData {
     pub respondents: Vec<Respondent>,
     /// How many servers responded in time, including with unreadable replies.
     pub heard: usize,
-    /// Whether a server whose reply is otherwise unchanged reports a different load. Always false if the
-    /// previous epoch is not known.
-    pub new_loads: bool,
     /// The first few unreadable messages, as examples.
     pub rejects: Vec<Reject>,
     /// The first few late responses, as examples.
@@ -116,12 +113,6 @@ pub struct Respondent {
     pub name: Option<Name>,
     /// How long it took until the server sent anything; `None` if it sent nothing in time.
     pub delay: Option<Duration>,
-    /// How many responses the server gave, readable or not.
-    pub answers: u32,
-    /// Whether the server sent exactly one response, which repeats its response in the previous epoch (same
-    /// server ID). The sequence number, contact times and load are not compared. Always false if the previous
-    /// epoch is not known.
-    pub unchanged: bool,
 }
 
 impl EpochData {
@@ -144,39 +135,6 @@ impl EpochData {
     /// Returns the servers that should have responded and did not.
     pub fn missing(&self) -> impl Iterator<Item = &Respondent> {
         self.respondents.iter().filter(|respondent| respondent.delay.is_none())
-    }
-
-    /// Returns all replies except those of servers marked [`Respondent::unchanged`].
-    pub fn changed(&self) -> Vec<&Reply> {
-        if !self.respondents.iter().any(|respondent| respondent.unchanged) {
-            return self.replies.iter().map(Arc::as_ref).collect();
-        }
-        let mut replies = self.replies.as_slice();
-        let mut changed = Vec::new();
-        // Both lists are in the order of the keys, and an unchanged server has exactly one reply.
-        for Respondent { key, unchanged, .. } in self.respondents.iter().filter(|heard| heard.answers > 0) {
-            while let Some((reply, rest)) = replies.split_first() {
-                if !unchanged && key.compare(&reply.server).is_ne() {
-                    break;
-                }
-                replies = rest;
-                if *unchanged {
-                    break;
-                }
-                changed.push(&**reply);
-            }
-        }
-        changed
-    }
-
-    /// Returns a server's reply, if any. `place` is the reply's index in the previous epoch: it is tried
-    /// first, and then updated.
-    pub fn reply(&self, key: &ServerKey, place: &mut usize) -> Option<&Reply> {
-        let of = |reply: &Arc<Reply>| key.compare(&reply.server).reverse();
-        if self.replies.get(*place).is_none_or(|reply| of(reply).is_ne()) {
-            *place = self.replies.binary_search_by(of).ok()?;
-        }
-        Some(&*self.replies[*place])
     }
 
     /// Returns all replies with this domain and peer ID. There are several if more than one server process

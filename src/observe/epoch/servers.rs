@@ -33,8 +33,6 @@ struct PolledServer {
 pub(super) struct ReplyStatus {
     /// The index of the server's first reply in [`ReceivedReplies`].
     first: Option<usize>,
-    /// Whether the server's reply is the same as in the previous epoch.
-    pub(super) unchanged: bool,
     /// How many messages arrived, readable or not.
     answers: u32,
 }
@@ -77,10 +75,9 @@ impl PolledServers {
         Self { all, expected: silent, awaited, silent, ..Self::default() }
     }
 
-    /// Returns the index of the server, and adds it if it is unknown. `hint` is tried first.
-    pub(super) fn place(&mut self, key: ServerKey, hint: Option<usize>) -> usize {
-        let hinted = hint.filter(|hint| self.all.get(*hint).is_some_and(|(there, _)| *there == key));
-        hinted.or_else(|| self.find_expected(&key)).unwrap_or_else(|| {
+    /// Returns the index of the server, and adds it if it is unknown.
+    pub(super) fn place(&mut self, key: ServerKey) -> usize {
+        self.find_expected(&key).unwrap_or_else(|| {
             *self.others.entry(key.domain.clone()).or_default().entry(key.peer).or_insert_with(|| {
                 self.all.push((key, PolledServer::default()));
                 self.all.len() - 1
@@ -144,14 +141,9 @@ impl PolledServers {
         self.all[place].1.name = Some(name.clone());
     }
 
-    /// Returns the keys of the servers that the plan expects, in order.
-    pub(super) fn keys(&self) -> impl Iterator<Item = &ServerKey> + Clone {
-        self.all[..self.expected].iter().map(|(key, _)| key)
-    }
-
-    /// Records that a leader lists a server. Returns whether the server is expected.
-    pub(super) fn list(&mut self, key: ServerKey, name: Option<&Name>) -> bool {
-        let place = self.place(key, None);
+    /// Records that a leader lists a server.
+    pub(super) fn list(&mut self, key: ServerKey, name: Option<&Name>) {
+        let place = self.place(key);
         let (_, polled) = &mut self.all[place];
         if !std::mem::replace(&mut polled.listed, true) {
             let silent = polled.delay.is_none();
@@ -162,7 +154,6 @@ impl PolledServers {
         if !polled.expected && polled.name.is_none() {
             polled.name = name.cloned();
         }
-        polled.expected
     }
 
     /// Records that a server announced its stop, so it is no longer awaited. Returns whether it was expected.
@@ -192,9 +183,7 @@ impl PolledServers {
         let mut received: Vec<Option<Arc<Reply>>> = received.into_iter().map(Some).collect();
         let mut in_order = Vec::with_capacity(received.len());
         let respondent = |(key, polled)| {
-            let PolledServer {
-                mut name, delay, reply_status: ReplyStatus { first, unchanged, answers }, ..
-            } = polled;
+            let PolledServer { mut name, delay, reply_status: ReplyStatus { first, answers }, .. } = polled;
             let before = in_order.len();
             let mut next = |place: usize| in_order.extend(received.get_mut(place).and_then(Option::take));
             match first.map(|place| several.get(&place).ok_or(place)) {
@@ -210,7 +199,7 @@ impl PolledServers {
             {
                 name = Some(reply.server.name.clone());
             }
-            Respondent { key, name, delay, answers, unchanged: unchanged && answers == 1 }
+            Respondent { key, name, delay }
         };
         (self.sorted().into_iter().map(respondent).collect(), in_order)
     }

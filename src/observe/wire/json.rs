@@ -307,7 +307,7 @@ impl Replica<'_> {
 
 /// Whether a row's `name` is a real name, rather than the placeholder that `server/jetstream_cluster.go`
 /// writes for an unknown server.
-pub(super) fn is_name(text: &str) -> bool {
+fn is_name(text: &str) -> bool {
     !text.is_empty() && !text.starts_with("Server name unknown")
 }
 

@@ -404,6 +404,52 @@ fn decodes_shutdown_and_lameduck_events() {
     assert_eq!(reject.server.unwrap().name, Name::new("s3"));
 }
 
+/// A reply with every field that is decoded, and some that are not.
+const COMPLETE: &str = r#"{"server":{"name":"s1","id":"N1","cluster":"c1","domain":"d","ver":"2.15.1","jetstream":true,"seq":41,"time":"2026-11-23T05:03:30.055Z"},
+    "data":{"disabled":false,"memory":1,"reserved_memory":2,"accounts":4,"storage":8,"reserved_storage":9,"streams":5,"consumers":6,"messages":7,"api":{"total":9,"rate":1.5},
+    "config":{"domain":"d","max_memory":3,"max_storage":100,"store_dir":"C:\\nats"},
+    "meta_cluster":{"name":"c1","leader":"s1","peer":"k2My6qdB","cluster_size":3,"quorum_needed":2,"rescue":false,"pending":1,"pending_infos":1,
+    "replicas":[{"name":"s2","current":true,"offline":false,"active":706500,"peer":"noC8kOtg","lag":3},{"name":"s3","current":true,"active":-12,"peer":"3ahZoO2Q"}],
+    "snapshot":{"pending_size":1,"last_time":"2026-11-23T05:03:30.055Z","last_duration":5}}}}"#;
+
+/// Changes each value of a reply in turn and compares the decoders' results, which would differ if one
+/// decoder missed that field.
+#[test]
+fn strict_and_lenient_decoder_read_same_fields() {
+    let error = serde_json::from_str::<u8>("").unwrap_err();
+    let mut compared = 0;
+    for (at, _) in COMPLETE.match_indices("\":") {
+        let (head, value) = COMPLETE.split_at(at + 2);
+        let value = match value.as_bytes()[0] {
+            b'"' => format!("\"3{}", &value[2..]),
+            b't' => value.replacen("true", "false", 1),
+            b'f' => value.replacen("false", "true", 1),
+            b'0'..=b'9' => format!("1{value}"),
+            _ => continue,
+        };
+        let text = format!("{head}{value}");
+        let json = serde_json::from_str(&text).expect("the strict decoder accepts it");
+        assert_eq!(lenient::Text::of(text.as_bytes()).jsz(&error), jsz(json, Flaws::default()), "{head}");
+        compared += 1;
+    }
+    assert!(compared > 30, "{compared}");
+}
+
+#[test]
+fn escapes_and_whitespace_do_not_change_reply() {
+    let plain = decode_jsz(COMPLETE.as_bytes()).unwrap();
+    for (from, to) in [
+        (r#""seq""#, r#""s\u0065q""#),
+        (r#""s2""#, r#""s\u0032""#),
+        (r#""last_time":"2"#, r#""last_time":"\u0032"#),
+        (r#""storage":8"#, r#""storage" : 8"#),
+    ] {
+        let text = COMPLETE.replace(from, to);
+        assert_ne!(text, COMPLETE);
+        assert_eq!(decode_jsz(text.as_bytes()).as_ref(), Ok(&plain), "{to}");
+    }
+}
+
 /// Returns a few recorded `JSZ` replies from each nats-server version in `tests/data/wire`.
 fn real_replies() -> Vec<Value> {
     let mut replies = Vec::new();

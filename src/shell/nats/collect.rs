@@ -30,7 +30,7 @@ pub use diagnose_access::{Access, Trouble};
 pub use transport::{Incoming, NatsTransport, Subscription, Transport};
 
 use crate::base::stamp::Stamp;
-use crate::observe::epoch::{Epoch, EpochData, EpochInput, LastReplies, Plan};
+use crate::observe::epoch::{Epoch, EpochData, EpochInput, Plan};
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{Link, LinkEvent};
 use crate::watcher::daemon::LossKind;
@@ -81,8 +81,6 @@ pub struct CollectorOptions {
     pub events: bool,
     /// Whether to keep the payloads of each epoch for [`Collector::take_capture`].
     pub raw: bool,
-    /// Whether to keep the replies of each epoch, so that the next epoch can detect what is unchanged.
-    pub again: bool,
 }
 
 /// Sends requests to the servers, and receives their replies and events. Runs one epoch at a time.
@@ -99,8 +97,6 @@ pub struct Collector<P = NatsTransport> {
     /// How many polls had a request that the NATS client failed to queue for sending.
     unsent: u64,
     capture: Capture,
-    /// The servers' replies from earlier polls, for recognizing unchanged ones.
-    last_replies: LastReplies,
     /// Whether a server event or an election has arrived since the last epoch opened, so that the next epoch
     /// should start immediately.
     urgent: bool,
@@ -150,7 +146,6 @@ impl<P: Transport> Collector<P> {
             connection_events_dropped: 0,
             unsent: 0,
             capture: Capture::default(),
-            last_replies: if options.again { LastReplies::new() } else { LastReplies::default() },
             urgent: false,
             leave_at: None,
             failover_deadline: None,
@@ -171,8 +166,7 @@ impl<P: Transport> Collector<P> {
         let (learning, filters) = (plan.learning, plan.statsz_requests());
         self.capture = Capture::of(self.transport.server_name());
         let (generation, opened) = (self.transport.generation(), self.clock.now());
-        let last_replies = std::mem::take(&mut self.last_replies);
-        let mut open = OpenEpoch { number, generation, epoch: Epoch::open_after(plan, opened, last_replies) };
+        let mut open = OpenEpoch { number, generation, epoch: Epoch::open(plan, opened) };
         open.epoch.receive(opened, EpochInput::ConnectedTo(&self.capture.connected_to));
         self.deliver_backlog(&mut open);
         if may_request {
@@ -370,9 +364,7 @@ impl<P: Transport> Collector<P> {
                 Err(_) => self.drain_at_deadline(&mut open, wake).await,
             }
         };
-        let (gathered, last_replies) = open.epoch.close_with_replies(self.clock.now(), ended);
-        self.last_replies = last_replies;
-        gathered
+        open.epoch.close(self.clock.now(), ended)
     }
 
     /// Handles a batch of messages. All of them have already arrived, so the clock is read only once.

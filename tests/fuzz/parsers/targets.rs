@@ -11,7 +11,7 @@ use metawatch::shell::{cli, offline};
 use metawatch::stamp::{Stamp, parse_wall_ns};
 use metawatch::view::HistoryTimes;
 use metawatch::wire::health::{decode_healthz, decode_raftz};
-use metawatch::wire::{self, Changes, Reject, Templates, decode_jsz};
+use metawatch::wire::{self, Reject, decode_jsz};
 
 use super::samples::{self, SECOND};
 use super::{Target, assets};
@@ -63,20 +63,9 @@ fn is_read<T>(decoded: Result<T, Reject>) -> bool {
     decoded.inspect_err(|reject| check_message(&reject.detail)).is_ok()
 }
 
-/// Checks that the three JSZ decoders (template, strict and lenient) agree.
-fn jsz(sample: &[u8], input: &[u8]) -> bool {
-    let (decoded, mut templates) = (decode_jsz(input), Templates::default());
-    for (before, payload) in [(sample, input), (input, sample)] {
-        let mut changes = Changes::default();
-        let read = templates.decode_jsz(before);
-        assert_eq!(read.clone().map(|(reply, _)| reply), decode_jsz(before));
-        if let Ok((mut last, Some(template))) = read
-            && template.repeats(payload, &last, &mut changes)
-        {
-            changes.apply(&mut last);
-            assert_eq!(Ok(last), decode_jsz(payload));
-        }
-    }
+/// Checks that the strict and the lenient JSZ decoder agree.
+fn jsz(_: &[u8], input: &[u8]) -> bool {
+    let decoded = decode_jsz(input);
     if let (Ok(strict), Some(rest)) = (&decoded, input.strip_prefix(b"{"))
         && strict.flaws.is_empty()
     {

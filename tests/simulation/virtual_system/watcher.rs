@@ -6,7 +6,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use metawatch::diagnosis;
-use metawatch::epoch::{Epoch, EpochData, EpochInput, LastReplies};
+use metawatch::epoch::{Epoch, EpochData, EpochInput};
 use metawatch::event::Outgoing;
 use metawatch::pipeline::{Pipeline, Step};
 use metawatch::stamp::Stamp;
@@ -69,7 +69,6 @@ pub(super) struct Watcher {
     lossy: usize,
     delay: Ms,
     number: u64,
-    last_replies: LastReplies,
     last: Option<Step>,
     /// The server that the watcher is connected to, and since when that server has been silent.
     pub(super) server: Option<usize>,
@@ -110,7 +109,6 @@ impl Watcher {
             lossy: trial.lossy,
             delay: trial.delay,
             number: 0,
-            last_replies: LastReplies::new(),
             digest: Digest::new("virtual_system", trial.seed),
             last: None,
             server: Some(trial.watched_from),
@@ -198,7 +196,7 @@ impl Watcher {
         self.pipeline = pipeline(Duration::from_millis(self.interval));
         let adopted = self.pipeline.adopt(state, stamp(self.now));
         assert_eq!(adopted, (Vec::new(), 0), "what was saved is believed");
-        (self.last, self.last_replies) = (None, LastReplies::new());
+        self.last = None;
         self.responses.clear();
         self.waiting.iter_mut().for_each(VecDeque::clear);
     }
@@ -209,7 +207,7 @@ impl Watcher {
         let mut plan = self.pipeline.plan(number, stamp(self.now), TIMEOUT);
         plan.ask_statsz &= self.statsz;
         let (learning, ask_statsz) = (plan.learning, plan.ask_statsz);
-        let mut epoch = Epoch::open_after(plan, stamp(self.now), std::mem::take(&mut self.last_replies));
+        let mut epoch = Epoch::open(plan, stamp(self.now));
         self.receive(&mut epoch);
         if let Some(own) = self.server {
             epoch.receive(stamp(self.now), EpochInput::ConnectedTo(&timeline.system.servers[own].name));
@@ -221,9 +219,7 @@ impl Watcher {
                 epoch.receive(stamp(self.now), EpochInput::Disconnected);
             }
             if let Some(ended) = epoch.ended(stamp(self.now)) {
-                let (gathered, last) = epoch.close_with_replies(stamp(self.now), ended);
-                self.last_replies = last;
-                return gathered;
+                return epoch.close(stamp(self.now), ended);
             }
             let arrives = self.responses.peek().map_or(Ms::MAX, |Reverse(response)| response.arrives);
             self.pass(timeline, millis(epoch.wake_at()).min(arrives));

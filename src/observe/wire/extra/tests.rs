@@ -3,9 +3,9 @@ use std::time::Duration;
 use super::*;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
-use crate::observe::epoch::{Ended, Epoch, EpochInput, LastReplies};
+use crate::observe::epoch::{Ended, Epoch, EpochInput};
 use crate::observe::view::{History, merge};
-use crate::observe::wire::{Templates, decode_jsz};
+use crate::observe::wire::decode_jsz;
 
 const REPLY: &str = r#"{"server":{"name":"s1","id":"N1","cluster":"c1","ver":"2.15.1"},"data":{"memory":1,"reserved_memory":2,"config":{"max_memory":3},"meta_cluster":{"name":"c1","leader":"s1","cluster_size":1,"peer":"k2My6qdB","example":4}}}"#;
 const SENT: ExtraUsage = ExtraUsage {
@@ -24,17 +24,16 @@ fn decoded(text: &str) -> (ExtraUsage, Vec<String>) {
 /// `example` is declared only in `ExtraUsage` and `FIELDS`, yet every decoder must pass it on to the view.
 #[test]
 fn new_jsz_usage_field_reaches_peer_view() {
-    let (mut history, mut last_replies, rules) = (History::default(), LastReplies::new(), Rules::default());
+    let (mut history, rules) = (History::default(), Rules::default());
     // A field of the wrong type leaves the payload to the lenient decoder.
     let flawed = REPLY.replace(r#""memory""#, r#""streams":"many","memory""#);
-    for (number, text) in (1..).zip([REPLY, REPLY, REPLY, &flawed]) {
+    for (number, text) in (1..).zip([REPLY, &flawed]) {
         let now = Stamp::new(0, 0).plus(Duration::from_secs(number));
         let text = text.replace(r#""example":4"#, &format!(r#""example":{number}"#));
         let plan = history.plan(number, now, Duration::from_secs(1));
-        let mut epoch = Epoch::open_after(plan, now, last_replies);
+        let mut epoch = Epoch::open(plan, now);
         epoch.receive(now, EpochInput::Jsz { epoch: number, payload: text.as_bytes() });
-        let data;
-        (data, last_replies) = epoch.close_with_replies(now, Ended::AllHeard);
+        let data = epoch.close(now, Ended::AllHeard);
         let view = merge(&data, &mut history, &rules);
         let load = view.groups[0].peers[0].load.as_ref().unwrap();
         assert_eq!(load.usage.extra(), ExtraUsage { example: Some(number), ..SENT });
@@ -43,8 +42,6 @@ fn new_jsz_usage_field_reaches_peer_view() {
 
 #[test]
 fn invalid_number_in_jsz_leaves_other_fields_intact() {
-    let mut templates = Templates::default();
-    templates.decode_jsz(REPLY.as_bytes()).unwrap();
     for (value, example, flaw) in [
         ("0", Some(0), None),
         ("null", None, None),
@@ -59,10 +56,6 @@ fn invalid_number_in_jsz_leaves_other_fields_intact() {
         let text = REPLY.replace(r#""example":4"#, &format!(r#""example":{value}"#));
         let flaws = flaw.map(String::from).into_iter().collect();
         assert_eq!(decoded(&text), (ExtraUsage { example, ..SENT }, flaws), "{value}");
-        assert_eq!(
-            templates.decode_jsz(text.as_bytes()).map(|(reply, _)| reply),
-            decode_jsz(text.as_bytes())
-        );
     }
 }
 

@@ -24,8 +24,7 @@ impl Fixture {
     async fn new() -> Self {
         let (fake, transport) = fake();
         let clock = Clock::for_tests();
-        let collector =
-            Collector::on(transport, clock, CollectorOptions { events: true, raw: true, again: true }).await;
+        let collector = Collector::on(transport, clock, CollectorOptions { events: true, raw: true }).await;
         let pipeline = Pipeline::new(settings());
         Self { fake, collector, pipeline, clock, number: 0 }
     }

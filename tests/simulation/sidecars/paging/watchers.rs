@@ -4,7 +4,7 @@
 use metawatch::daemon::{AlertLink, DeliveryReport, EpochEnd, LinkNews, Wake};
 use metawatch::diagnosis::{self, Question};
 use metawatch::election::PeerMessage;
-use metawatch::epoch::{Ended, Epoch, EpochInput, LastReplies, Plan};
+use metawatch::epoch::{Ended, Epoch, EpochInput, Plan};
 use metawatch::event::Heartbeat;
 use metawatch::pipeline::FollowUp;
 use metawatch::stamp::Stamp;
@@ -33,7 +33,6 @@ pub(super) struct Watcher {
     /// Since when `better_server` has suggested another server for this watcher to fail over to.
     misplaced_since: Option<i64>,
     epoch: Option<OpenEpoch>,
-    last_replies: LastReplies,
     /// Outgoing messages that are buffered while the connection stalls.
     unsent: Vec<Pending>,
     /// A summary of the watcher's last heartbeat, so that only changes are logged.
@@ -254,7 +253,7 @@ impl Site {
         let asks_statsz = |who| plan.ask_statsz || (plan.learning && Some(who) == own);
         let asked = self.servers.all().map(|who| (who, asks_statsz(who))).collect();
         let asked_leaves = Some(plan.ask_statsz);
-        let mut epoch = Epoch::open_after(plan, now, std::mem::take(&mut watcher.last_replies));
+        let mut epoch = Epoch::open(plan, now);
         if let Some(own) = own {
             epoch.receive(now, EpochInput::ConnectedTo(&self.servers.system.servers[own].name));
         }
@@ -308,8 +307,7 @@ impl Site {
     }
 
     fn close_epoch(&mut self, host: usize, epoch: Epoch, ended: Ended, now: Stamp) {
-        let (gathered, last_replies) = epoch.close_with_replies(now, ended);
-        self.watchers[host].last_replies = last_replies;
+        let gathered = epoch.close(now, ended);
         let generation = self.story.nodes[host].generation;
         let end = EpochEnd { gathered, generation, max_payload: MAX_PAYLOAD, news: Vec::new() };
         self.story.wake(host, Wake::EpochEnded(Box::new(end)));
