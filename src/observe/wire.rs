@@ -11,7 +11,6 @@
 //! This module does not know what a reply means for a peer: see [`crate::observe::view`].
 
 mod advisory;
-mod extra;
 mod fields;
 pub mod health;
 mod json;
@@ -35,7 +34,6 @@ pub(crate) use version::{
 use serde::{Deserialize, Serialize};
 
 use crate::base::name::{Name, PeerId};
-use extra::WithExtra;
 use fields::Flaws;
 use shapes::Object;
 
@@ -43,11 +41,6 @@ use shapes::Object;
 pub const REPLY_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of entries read from one list of replicas or routes. Further entries are only counted.
 pub const ROWS_MAX: usize = 20_000;
-/// The largest valid number of bytes, streams or requests. A server whose counter underflows reports values
-/// like 2^64 - 1.
-const AMOUNT_MAX: i64 = 1 << 60;
-/// The longest valid duration of a meta group snapshot: 1 day.
-const SNAPSHOT_NS_MAX: i64 = 24 * 60 * 60 * 1_000_000_000;
 /// If a reply is too large, only this many bytes of it are searched for its sender.
 const ENVELOPE_BYTES_MAX: usize = 64 << 10;
 
@@ -134,7 +127,7 @@ pub struct Meta {
     pub usage: Usage,
 }
 
-/// A peer's JetStream load as it reports it: streams, consumers, storage and pending API requests.
+/// A peer's JetStream load as it reports it: streams, consumers, storage, memory and pending API requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Usage {
     /// How many stream replicas the peer stores (`data.streams`).
@@ -148,6 +141,14 @@ pub struct Usage {
     pub reserved_storage: Reading,
     /// How many bytes of disk JetStream may use (`data.config.max_storage`); 0 before JetStream has started.
     pub max_storage: Reading,
+    /// How many bytes the peer's streams use in memory (`data.memory`).
+    pub memory: Reading,
+    /// How many bytes of memory the peer's streams have reserved (`data.reserved_memory`).
+    pub reserved_memory: Reading,
+    /// How many bytes of memory JetStream may use (`data.config.max_memory`).
+    pub max_memory: Reading,
+    /// How many accounts have JetStream enabled on the peer (`data.accounts`).
+    pub accounts: Reading,
     /// How many JetStream API requests wait (`meta_cluster.pending`, since 2.10.21).
     pub pending: Reading,
     /// How many nanoseconds the last snapshot of the meta group took on this server
@@ -158,26 +159,22 @@ pub struct Usage {
     pub snapshot_time: Reading,
 }
 
-/// A number in the report of a server; absent if it was not sent or is invalid.
+/// A number in the report of a server; absent if it was not sent or is invalid. It is half the size of an
+/// `Option<u64>`, which counts because every reply and every peer in a view holds a [`Usage`].
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reading {
-    number: Option<NonZeroU64>,
-    /// Storage for the numbers of [`extra::ExtraUsage`], because adding a field to [`Usage`] would break the
-    /// public API.
-    extra: extra::Slots,
-}
+pub struct Reading(Option<NonZeroU64>);
 
 impl Reading {
     /// Returns the number; `None` if it is absent.
     pub fn get(self) -> Option<u64> {
-        self.number.map(|above| above.get() - 1)
+        self.0.map(|above| above.get() - 1)
     }
 }
 
 impl From<u64> for Reading {
     /// Stores `number + 1`, because 0 represents an absent value. Valid numbers are far below `u64::MAX`.
     fn from(number: u64) -> Self {
-        Self { number: NonZeroU64::new(number.saturating_add(1)), ..Self::default() }
+        Self(NonZeroU64::new(number.saturating_add(1)))
     }
 }
 
@@ -195,58 +192,16 @@ impl Meta {
     }
 }
 
-/// One number of a [`Usage`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum UsageField {
-    Streams,
-    Consumers,
-    Storage,
-    ReservedStorage,
-    MaxStorage,
-    Pending,
-    Snapshot,
-    SnapshotTime,
-    /// The number with this index in [`extra::FIELDS`].
-    Extra(usize),
-}
-
-impl UsageField {
-    fn is_limit(self) -> bool {
-        if let Self::Extra(index) = self { extra::FIELDS[index].is_limit } else { self == Self::MaxStorage }
-    }
-}
-
 impl Usage {
     /// Returns a copy in which the file storage fields hold `memory`, `reserved_memory` and `max_memory`
     /// instead.
     pub(crate) fn of_memory(self) -> Self {
-        let extra = self.extra();
-        let [storage, reserved_storage, max_storage] =
-            [extra.memory, extra.reserved_memory, extra.max_memory]
-                .map(|number| number.map(Reading::from).unwrap_or_default());
-        Self { storage, reserved_storage, max_storage, ..self }
-    }
-
-    /// Sets a usage field to the number that the server sent. If the number is out of range, clears the field
-    /// and returns false.
-    #[inline]
-    fn set(&mut self, field: UsageField, number: i64) -> bool {
-        let most = if field == UsageField::Snapshot { SNAPSHOT_NS_MAX } else { AMOUNT_MAX };
-        let valid = Some(number).filter(|number| (0..=most).contains(number)).map(i64::unsigned_abs);
-        let place = match field {
-            UsageField::Streams => &mut self.streams.number,
-            UsageField::Consumers => &mut self.consumers.number,
-            UsageField::Storage => &mut self.storage.number,
-            UsageField::ReservedStorage => &mut self.reserved_storage.number,
-            UsageField::MaxStorage => &mut self.max_storage.number,
-            UsageField::Pending => &mut self.pending.number,
-            UsageField::Snapshot => &mut self.snapshot_ns.number,
-            UsageField::SnapshotTime => &mut self.snapshot_time.number,
-            UsageField::Extra(index) => self.slot(index),
-        };
-        *place = valid.and_then(|number| Reading::from(number).number);
-        // A server without a limit sends a negative number. It counts as absent and is not an error.
-        valid.is_some() || (number < 0 && field.is_limit())
+        Self {
+            storage: self.memory,
+            reserved_storage: self.reserved_memory,
+            max_storage: self.max_memory,
+            ..self
+        }
     }
 }
 
@@ -345,7 +300,7 @@ fn jsz(json: json::JszReply<'_>, flaws: Flaws) -> Result<Reply, Reject> {
     let server = json.server.0.into_server()?;
     match (json.error, json.data) {
         (Some(Object(error)), _) => Err(error.into_reject(server)),
-        (None, Some(WithExtra(data, extra))) => data.into_reply(extra, server, flaws),
+        (None, Some(Object(data))) => data.into_reply(server, flaws),
         (None, None) => Err(malformed("the reply holds neither data nor an error", Some(server))),
     }
 }

@@ -80,7 +80,7 @@ impl TargetServer {
     }
 
     pub(crate) fn accounts_of(peer: &PeerView) -> Option<u64> {
-        peer.load.as_ref()?.usage.extra().accounts
+        peer.load.as_ref()?.usage.accounts.get()
     }
 
     pub(crate) fn raftz(&self) -> RaftzSupport {

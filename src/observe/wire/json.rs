@@ -1,25 +1,30 @@
 //! The JSON of nats-server, field by field. Unknown fields are ignored. Optional fields are absent in at
 //! least one version from 2.9 to 2.15. Strings are borrowed from the payload unless they contain escapes.
-//! A new number of `JSZ` belongs in [`super::extra`].
+//! A new field must also be read in [`super::lenient`].
 
 use std::borrow::Cow;
 
 use serde::{Deserialize, Deserializer};
 
-use super::extra::{ExtraAmounts, InSection, Section, WithExtra};
 use super::fields::Flaws;
 use super::shapes::{Amount, Bounded, Object};
 use super::statsz::StatszData;
-use super::{JetStream, Meta, Reject, RejectReason, Reply, Row, Usage, UsageField, bounded, malformed};
+use super::{JetStream, Meta, Reading, Reject, RejectReason, Reply, Row, Usage, bounded, malformed};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::parse_wall_ns;
+
+/// The largest valid number of bytes, streams or requests. A server whose counter underflows reports values
+/// like 2^64 - 1.
+const AMOUNT_MAX: i64 = 1 << 60;
+/// The longest valid duration of a meta group snapshot: 1 day.
+const SNAPSHOT_NS_MAX: i64 = 24 * 60 * 60 * 1_000_000_000;
 
 #[derive(Deserialize)]
 pub(super) struct JszReply<'a> {
     #[serde(borrow)]
     pub(super) server: Object<Server<'a>>,
     #[serde(borrow)]
-    pub(super) data: Option<WithExtra<JszData<'a>>>,
+    pub(super) data: Option<Object<JszData<'a>>>,
     #[serde(borrow)]
     pub(super) error: Option<Object<ApiError<'a>>>,
 }
@@ -101,12 +106,15 @@ pub(super) struct JszData<'a> {
     pub(super) disabled: Option<bool>,
     pub(super) storage: Option<Amount>,
     pub(super) reserved_storage: Option<Amount>,
+    pub(super) memory: Option<Amount>,
+    pub(super) reserved_memory: Option<Amount>,
+    pub(super) accounts: Option<Amount>,
     pub(super) streams: Option<Amount>,
     pub(super) consumers: Option<Amount>,
     #[serde(borrow)]
-    pub(super) config: Option<WithExtra<Config<'a>>>,
+    pub(super) config: Option<Object<Config<'a>>>,
     #[serde(borrow)]
-    pub(super) meta_cluster: Option<WithExtra<MetaCluster<'a>>>,
+    pub(super) meta_cluster: Option<Object<MetaCluster<'a>>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -114,6 +122,7 @@ pub(super) struct Config<'a> {
     #[serde(borrow, default)]
     pub(super) domain: Cow<'a, str>,
     pub(super) max_storage: Option<Amount>,
+    pub(super) max_memory: Option<Amount>,
 }
 
 #[derive(Default, Deserialize)]
@@ -133,18 +142,6 @@ pub(super) struct MetaCluster<'a> {
     pub(super) rescue: bool,
     pub(super) pending: Option<Amount>,
     pub(super) snapshot: Option<Object<Snapshot>>,
-}
-
-impl InSection for JszData<'_> {
-    const SECTION: Section = Section::Data;
-}
-
-impl InSection for Config<'_> {
-    const SECTION: Section = Section::Config;
-}
-
-impl InSection for MetaCluster<'_> {
-    const SECTION: Section = Section::MetaCluster;
 }
 
 #[derive(Deserialize)]
@@ -185,35 +182,28 @@ pub(super) struct Replica<'a> {
 }
 
 impl JszData<'_> {
-    pub(super) fn into_reply(
-        self,
-        extra: ExtraAmounts,
-        mut server: super::Server,
-        mut flaws: Flaws,
-    ) -> Result<Reply, Reject> {
+    pub(super) fn into_reply(self, mut server: super::Server, mut flaws: Flaws) -> Result<Reply, Reject> {
         if server.domain.is_empty()
-            && let Some(WithExtra(config, _)) = &self.config
+            && let Some(Object(config)) = &self.config
         {
             server.domain = Name::new(&config.domain);
         }
         let jetstream = match (self.disabled, self.meta_cluster) {
             (Some(true), _) => JetStream::Disabled,
-            (_, Some(WithExtra(meta, of_meta))) => {
-                let config = self.config.map(|WithExtra(config, extra)| (config.max_storage, extra));
-                let (max_storage, of_config) = config.unwrap_or_default();
-                let mut usage = Usage::default();
-                let reported = [
-                    ("streams", UsageField::Streams, self.streams),
-                    ("consumers", UsageField::Consumers, self.consumers),
-                    ("storage", UsageField::Storage, self.storage),
-                    ("reserved_storage", UsageField::ReservedStorage, self.reserved_storage),
-                    ("max_storage", UsageField::MaxStorage, max_storage),
-                ];
-                let extra = [extra, of_config, of_meta].into_iter().flat_map(ExtraAmounts::named);
-                reported
-                    .into_iter()
-                    .chain(extra)
-                    .for_each(|reported| record_amount(reported, &mut usage, &mut flaws));
+            (_, Some(Object(meta))) => {
+                let Object(config) = self.config.unwrap_or_default();
+                let usage = Usage {
+                    streams: amount("streams", self.streams, &mut flaws),
+                    consumers: amount("consumers", self.consumers, &mut flaws),
+                    storage: amount("storage", self.storage, &mut flaws),
+                    reserved_storage: amount("reserved_storage", self.reserved_storage, &mut flaws),
+                    max_storage: limit("max_storage", config.max_storage, &mut flaws),
+                    memory: amount("memory", self.memory, &mut flaws),
+                    reserved_memory: amount("reserved_memory", self.reserved_memory, &mut flaws),
+                    accounts: amount("accounts", self.accounts, &mut flaws),
+                    max_memory: limit("max_memory", config.max_memory, &mut flaws),
+                    ..Usage::default()
+                };
                 let meta = meta.into_meta(&server, usage, &mut flaws);
                 if meta.is_uninformative() {
                     return Err(malformed(
@@ -235,17 +225,24 @@ impl JszData<'_> {
     }
 }
 
-/// Stores one number of the server's load. An invalid number is reported as a flaw and counts as absent.
-fn record_amount(
-    (name, field, amount): (&str, UsageField, Option<Amount>),
-    usage: &mut Usage,
-    flaws: &mut Flaws,
-) {
-    if let Some(Amount(number)) = amount
-        && !usage.set(field, number)
-    {
+/// Validates one number of the server's load. A number that is negative or above `most` is reported as a flaw
+/// and counts as absent.
+fn reading(name: &str, sent: Option<Amount>, most: i64, flaws: &mut Flaws) -> Reading {
+    let Some(Amount(number)) = sent else { return Reading::default() };
+    if !(0..=most).contains(&number) {
         flaws.add(format_args!("{name} is {number}, which is impossible"));
+        return Reading::default();
     }
+    number.unsigned_abs().into()
+}
+
+fn amount(name: &str, sent: Option<Amount>, flaws: &mut Flaws) -> Reading {
+    reading(name, sent, AMOUNT_MAX, flaws)
+}
+
+/// A server without a limit sends a negative number, which counts as absent and is not a flaw.
+fn limit(name: &str, sent: Option<Amount>, flaws: &mut Flaws) -> Reading {
+    amount(name, sent.filter(|Amount(number)| *number >= 0), flaws)
 }
 
 impl MetaCluster<'_> {
@@ -262,9 +259,9 @@ impl MetaCluster<'_> {
         let itself = || (leader_id == Some(server.peer)).then(|| server.name.clone());
         let snapshot = self.snapshot.map(|Object(snapshot)| (snapshot.last_duration, snapshot.last_time));
         let (duration, time) = snapshot.unwrap_or_default();
-        record_amount(("pending", UsageField::Pending, self.pending), &mut usage, flaws);
-        record_amount(("snapshot.last_duration", UsageField::Snapshot, duration), &mut usage, flaws);
-        record_amount(("snapshot.last_time", UsageField::SnapshotTime, time), &mut usage, flaws);
+        usage.pending = amount("pending", self.pending, flaws);
+        usage.snapshot_ns = reading("snapshot.last_duration", duration, SNAPSHOT_NS_MAX, flaws);
+        usage.snapshot_time = amount("snapshot.last_time", time, flaws);
         Meta {
             cluster: Name::new(&self.name),
             leader: named.or_else(itself),

@@ -3,7 +3,6 @@
 
 use std::borrow::Cow;
 
-use super::extra::{ExtraAmounts, Section, WithExtra};
 use super::fields::{Fields, Flaws};
 use super::json::{
     ApiError, Config, JszData, JszReply, MetaCluster, Replica, Server, Snapshot, StatszReply, seconds,
@@ -69,20 +68,21 @@ impl<'a> Text<'a> {
         if meta_cluster.is_none() && data.has("meta_cluster") && disabled != Some(true) && error.is_none() {
             return Err(malformed("`meta_cluster` is not an object", Some(server.into_server()?)));
         }
-        let config = data.object("config", &mut flaws).map(|config| self::config(&config, &mut flaws));
-        let storage = amount(&data, "storage", &mut flaws);
-        let reserved_storage = amount(&data, "reserved_storage", &mut flaws);
-        let extra = ExtraAmounts::lenient(Section::Data, &data, &mut flaws);
+        let config =
+            data.object("config", &mut flaws).map(|config| Object(self::config(&config, &mut flaws)));
         let data = JszData {
             disabled,
-            storage,
-            reserved_storage,
+            storage: amount(&data, "storage", &mut flaws),
+            reserved_storage: amount(&data, "reserved_storage", &mut flaws),
+            memory: amount(&data, "memory", &mut flaws),
+            reserved_memory: amount(&data, "reserved_memory", &mut flaws),
+            accounts: amount(&data, "accounts", &mut flaws),
             streams: amount(&data, "streams", &mut flaws),
             consumers: amount(&data, "consumers", &mut flaws),
             config,
-            meta_cluster: meta_cluster.map(|meta| self::meta_cluster(&meta, &mut flaws)),
+            meta_cluster: meta_cluster.map(|meta| Object(self::meta_cluster(&meta, &mut flaws))),
         };
-        super::jsz(JszReply { server: Object(server), data: Some(WithExtra(data, extra)), error }, flaws)
+        super::jsz(JszReply { server: Object(server), data: Some(Object(data)), error }, flaws)
     }
 
     pub(super) fn statsz(&self, error: &serde_json::Error) -> Result<Statsz, Reject> {
@@ -119,13 +119,16 @@ fn server_of(fields: &Fields<'_>, flaws: &mut Flaws) -> Server<'static> {
     }
 }
 
-fn config(config: &Fields<'_>, flaws: &mut Flaws) -> WithExtra<Config<'static>> {
-    let (domain, max_storage) = (config.text("domain", flaws).into(), amount(config, "max_storage", flaws));
-    WithExtra(Config { domain, max_storage }, ExtraAmounts::lenient(Section::Config, config, flaws))
+fn config(config: &Fields<'_>, flaws: &mut Flaws) -> Config<'static> {
+    Config {
+        domain: config.text("domain", flaws).into(),
+        max_storage: amount(config, "max_storage", flaws),
+        max_memory: amount(config, "max_memory", flaws),
+    }
 }
 
-fn meta_cluster(meta: &Fields<'_>, flaws: &mut Flaws) -> WithExtra<MetaCluster<'static>> {
-    let declared = MetaCluster {
+fn meta_cluster(meta: &Fields<'_>, flaws: &mut Flaws) -> MetaCluster<'static> {
+    MetaCluster {
         name: meta.text("name", flaws).into(),
         leader: meta.text("leader", flaws).into(),
         peer: meta.text("peer", flaws).into(),
@@ -135,8 +138,7 @@ fn meta_cluster(meta: &Fields<'_>, flaws: &mut Flaws) -> WithExtra<MetaCluster<'
         rescue: meta.flag("rescue", true, flaws).unwrap_or_default(),
         pending: amount(meta, "pending", flaws),
         snapshot: meta.object("snapshot", flaws).map(|snapshot| Object(self::snapshot(&snapshot, flaws))),
-    };
-    WithExtra(declared, ExtraAmounts::lenient(Section::MetaCluster, meta, flaws))
+    }
 }
 
 fn snapshot(snapshot: &Fields<'_>, flaws: &mut Flaws) -> Snapshot {

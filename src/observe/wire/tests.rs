@@ -450,6 +450,35 @@ fn escapes_and_whitespace_do_not_change_reply() {
     }
 }
 
+/// Decodes [`COMPLETE`] with one replacement. Returns the memory figures and the number of accounts, and the
+/// reply's flaws.
+fn memory_and_accounts(from: &str, to: &str) -> ([Option<u64>; 4], Vec<String>) {
+    let reply = decode_jsz(COMPLETE.replace(from, to).as_bytes()).unwrap();
+    let Usage { memory, reserved_memory, max_memory, accounts, .. } = reply.jetstream.meta().unwrap().usage;
+    ([memory, reserved_memory, max_memory, accounts].map(Reading::get), reply.flaws)
+}
+
+#[test]
+fn invalid_number_in_jsz_leaves_other_fields_intact() {
+    for (value, accounts, flaw) in [
+        ("0", Some(0), None),
+        ("null", None, None),
+        ("-4", None, Some("accounts is -4, which is impossible")),
+        (r#""4""#, None, Some("data.accounts is not of type number")),
+        (r#"4,"accounts":5"#, Some(5), Some("data.accounts occurs more than once, with different values")),
+    ] {
+        let decoded = memory_and_accounts(r#""accounts":4"#, &format!(r#""accounts":{value}"#));
+        let flaws = flaw.map(String::from).into_iter().collect();
+        assert_eq!(decoded, ([Some(1), Some(2), Some(3), accounts], flaws), "{value}");
+    }
+}
+
+#[test]
+fn ignores_negative_limit_and_misplaced_fields() {
+    let decoded = memory_and_accounts(r#""max_memory":3"#, r#""max_memory":-1,"memory":8,"accounts":9"#);
+    assert_eq!(decoded, ([Some(1), Some(2), None, Some(4)], Vec::new()));
+}
+
 /// Returns a few recorded `JSZ` replies from each nats-server version in `tests/data/wire`.
 fn real_replies() -> Vec<Value> {
     let mut replies = Vec::new();
