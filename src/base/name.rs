@@ -3,7 +3,6 @@
 //! Peers are identified by their IDs. Names are only for display, because a leader lists every peer by its ID
 //! but may not know its name.
 
-mod shared_str;
 mod short;
 
 use std::borrow::Cow;
@@ -12,8 +11,8 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
+use smol_str::SmolStr;
 
-use shared_str::SharedStr;
 pub(crate) use short::{ShortNames, elided, first_label};
 
 /// The longest name that is kept in full, in bytes. nats-server allows longer ones, but nobody reads them.
@@ -71,15 +70,9 @@ impl PeerId {
     /// Returns the ID as it was sent, including unprintable characters. Use this for machine-readable output
     /// and hashes, and `Display` for human-readable output.
     pub fn as_str(&self) -> &str {
-        // The bytes were copied from a `str`, so they are valid UTF-8.
-        std::str::from_utf8(self.as_bytes()).unwrap_or_default()
-    }
-
-    /// Returns the bytes of [`Self::as_str`] without the cost of UTF-8 validation.
-    #[inline]
-    pub(crate) fn as_bytes(&self) -> &[u8] {
         let unused = u128::from_be_bytes(self.0).trailing_zeros() as usize / 8;
-        &self.0[..PEER_ID_BYTES_MAX - unused]
+        // The bytes were copied from a `str`, so they are valid UTF-8.
+        std::str::from_utf8(&self.0[..PEER_ID_BYTES_MAX - unused]).unwrap_or_default()
     }
 }
 
@@ -132,16 +125,16 @@ impl<'de> Deserialize<'de> for PeerId {
 /// An untrusted server, cluster or domain name, limited to [`NAME_BYTES_MAX`] bytes.
 ///
 /// A longer name is truncated and ends in the hash of the whole name, so that two different names stay
-/// different. Cloning allocates nothing: names of usual length are stored in the value itself, longer ones
+/// different. Cloning allocates nothing: names of up to 23 bytes are stored in the value itself, longer ones
 /// are shared.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Name(SharedStr);
+pub struct Name(SmolStr);
 
 impl Name {
     /// Creates a name, truncating `text` if it is longer than [`NAME_BYTES_MAX`].
     #[inline]
     pub fn new(text: &str) -> Self {
-        if text.len() <= NAME_BYTES_MAX { Self(SharedStr::new(text)) } else { Self::truncated(text) }
+        if text.len() <= NAME_BYTES_MAX { Self(SmolStr::new(text)) } else { Self::truncated(text) }
     }
 
     fn truncated(text: &str) -> Self {
@@ -149,18 +142,12 @@ impl Name {
         while !text.is_char_boundary(end) {
             end -= 1;
         }
-        Self(SharedStr::new(&format!("{}…{}", &text[..end], PeerId::of_server(text))))
+        Self(SmolStr::new(format!("{}…{}", &text[..end], PeerId::of_server(text))))
     }
 
     /// Returns the stored name without escaping it. Use [`printable`] to display it.
     pub fn as_str(&self) -> &str {
         self.0.as_str()
-    }
-
-    /// Returns the bytes of [`Self::as_str`] without the cost of UTF-8 validation.
-    #[inline]
-    pub(crate) fn as_bytes(&self) -> &[u8] {
-        self.0.as_bytes()
     }
 
     /// Whether this name may have been truncated, in which case no server would recognize it.
@@ -170,7 +157,7 @@ impl Name {
 
     /// Whether the name is empty.
     pub fn is_empty(&self) -> bool {
-        self.as_bytes().is_empty()
+        self.0.is_empty()
     }
 }
 
