@@ -1,16 +1,14 @@
-//! Reads user-supplied text files, which may be encoded in UTF-8 or UTF-16.
+//! Reads user-supplied text files, which may be encoded in UTF-8, or in UTF-16 with a byte order mark.
 
 use std::fs::File;
 use std::io::{self, Cursor, ErrorKind, Read};
 use std::path::Path;
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
 /// The maximum size of a credentials, context or PEM file. A bundle of all public CA certificates is about
 /// 250 kB.
 const MIB_MAX: u64 = 4;
-/// The length of the longest byte order mark.
-const BOM_LEN_MAX: usize = 3;
-/// How many bytes of UTF-16 are decoded at once.
-const CHUNK_BYTES: u64 = 1 << 16;
 
 /// Returns the content of a small file. UTF-16 is converted to UTF-8, and other bytes stay as they are.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
@@ -25,7 +23,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::new(ErrorKind::InvalidData, "it is saved as UTF-32, not as UTF-8 or UTF-16"));
     }
     let mut text = Vec::new();
-    as_utf8(Box::new(Cursor::new(bytes)))?.read_to_end(&mut text)?;
+    as_utf8(bytes.as_slice())?.read_to_end(&mut text)?;
     Ok(text)
 }
 
@@ -45,59 +43,65 @@ pub(crate) async fn in_background<T: Send + 'static>(
 }
 
 /// Returns `text` as UTF-8, without a byte order mark. PowerShell writes UTF-16 when output goes into a file.
-pub(crate) fn as_utf8(mut text: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
-    let mut head = Vec::with_capacity(BOM_LEN_MAX);
-    text.by_ref().take(BOM_LEN_MAX as u64).read_to_end(&mut head)?;
-    // Without a byte order mark, detect UTF-16 from the first character. Valid input starts with ASCII, so
-    // one of the first two bytes is zero, and its position gives the byte order.
-    let unit: Option<fn([u8; 2]) -> u16> = match head[..] {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    };
-    let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
-    let mark = marks.iter().find(|mark| head.starts_with(mark)).map_or(0, |mark| mark.len());
-    let whole = Cursor::new(head.split_off(mark)).chain(text);
-    Ok(match unit {
-        Some(unit) => Box::new(Utf16 { source: whole, unit, rest: Vec::new(), text: Cursor::default() }),
-        None => Box::new(whole),
-    })
-}
-
-/// Reads UTF-16 as UTF-8.
-struct Utf16<R> {
-    source: R,
-    /// Converts two bytes to a code unit, in the byte order of the source.
-    unit: fn([u8; 2]) -> u16,
-    /// The bytes of an incomplete character at the end of the last chunk.
-    rest: Vec<u8>,
-    /// Decoded UTF-8 that is waiting to be read.
-    text: Cursor<Vec<u8>>,
-}
-
-impl<R: Read> Utf16<R> {
-    /// Decodes the next chunk. Returns false at the end of the input.
-    fn decode(&mut self) -> io::Result<bool> {
-        let read = self.source.by_ref().take(CHUNK_BYTES).read_to_end(&mut self.rest)?;
-        let mut units: Vec<u16> =
-            self.rest.chunks_exact(2).map(|pair| (self.unit)([pair[0], pair[1]])).collect();
-        // Keep a trailing high surrogate until the rest of its pair has been read.
-        if read > 0 && matches!(units.last(), Some(0xd800..=0xdbff)) {
-            units.pop();
-        }
-        self.rest.drain(..2 * units.len());
-        self.text = Cursor::new(String::from_utf16_lossy(&units).into_bytes());
-        Ok(read > 0 || !units.is_empty())
+/// Invalid UTF-8 is passed on as it is, for the caller to report.
+pub(crate) fn as_utf8(mut text: impl Read) -> io::Result<impl Read> {
+    let mut head = Vec::new();
+    text.by_ref().take(2).read_to_end(&mut head)?;
+    // Valid input starts with an ASCII character, which has one zero byte in UTF-16. Read as UTF-8, such a file
+    // would fail with an error that doesn't mention its encoding.
+    if matches!(head[..], [1..=0x7f, 0] | [0, 1..=0x7f]) {
+        return Err(io::Error::new(ErrorKind::Unsupported, "it looks like UTF-16 without a byte order mark"));
     }
+    Ok(DecodeReaderBytesBuilder::new()
+        .utf8_passthru(true)
+        .strip_bom(true)
+        .build(Cursor::new(head).chain(text)))
 }
 
-impl<R: Read> Read for Utf16<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        loop {
-            let read = self.text.read(buffer)?;
-            if read > 0 || buffer.is_empty() || !self.decode()? {
-                return Ok(read);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn decoded(bytes: &[u8]) -> io::Result<Vec<u8>> {
+        let mut text = Vec::new();
+        as_utf8(bytes)?.read_to_end(&mut text).map(|_| text)
+    }
+
+    /// A recording can begin with zeros, for example after `logrotate` has truncated it.
+    #[test]
+    fn bytes_other_than_utf16_are_unchanged() {
+        for bytes in [&b""[..], b"{", b"\xe9t\xe9", b"\0\0\0{}"] {
+            assert_eq!(decoded(bytes).unwrap(), bytes);
+            assert_eq!(decoded(&[b"\xef\xbb\xbf", bytes].concat()).unwrap(), bytes);
+        }
+    }
+
+    #[test]
+    fn utf16_needs_byte_order_mark() {
+        // This is longer than the decoder's buffer, so some surrogate pairs are split between two reads.
+        let long = "{é𝄞 ".repeat(5_000);
+        for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+            let encoded = |text: &str| text.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
+            for text in ["", "{", &long] {
+                assert_eq!(decoded(&encoded(&format!("\u{feff}{text}"))).unwrap(), text.as_bytes());
             }
+            assert_eq!(decoded(&encoded("{}")).unwrap_err().kind(), ErrorKind::Unsupported);
+        }
+    }
+
+    /// `replay -` must process the lines in a pipe without waiting for more.
+    #[test]
+    fn available_text_is_returned_before_input_ends() {
+        struct Blocked;
+        impl Read for Blocked {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                Err(ErrorKind::WouldBlock.into())
+            }
+        }
+        for line in [&b"{}\n"[..], b"\xef\xbb\xbf{}\n", b"\xff\xfe{\0}\0\n\0"] {
+            let mut text = Vec::new();
+            let error = as_utf8(line.chain(Blocked)).unwrap().read_to_end(&mut text).unwrap_err();
+            assert_eq!((text.as_slice(), error.kind()), (&b"{}\n"[..], ErrorKind::WouldBlock));
         }
     }
 }

@@ -257,6 +257,17 @@ fn reads_utf16_or_pretty_printed_recording() {
 }
 
 #[test]
+fn utf16_without_byte_order_mark_is_rejected() {
+    for arguments in [&["replay", "-"][..], &["check", "--from", "-"]] {
+        let output = feed(arguments, &utf16(&lines(&one_offline("s3")))[2..]);
+        assert_ne!(output.code, Some(0), "{output:?}");
+        for words in ["it looks like UTF-16 without a byte order mark", "save the file as UTF-8"] {
+            assert!(output.err.contains(words), "{output:?}");
+        }
+    }
+}
+
+#[test]
 fn second_reply_from_same_server_starts_new_poll() {
     let later = |mut reply: Value| {
         reply["server"]["time"] = json!("2026-11-22T20:43:52.300Z");

@@ -70,7 +70,8 @@ pub(super) fn open(path: &Path, name: &str) -> Result<FileContent, Failure> {
             unpacked: 0,
         });
     }
-    as_utf8(whole).map(FileContent::Text).map_err(|error| unreadable(name, &error))
+    let text = as_utf8(whole).map_err(|error| unreadable(name, &error))?;
+    Ok(FileContent::Text(Box::new(text)))
 }
 
 /// Rejects a decompression bomb.
@@ -88,6 +89,8 @@ pub(super) fn unreadable(name: &str, error: &io::Error) -> Failure {
         "recover the readable part and use that: `gzip -dc FILE > RECORDING`"
     } else if error.kind() == ErrorKind::FileTooLarge {
         "if this is the right file, unpack it first"
+    } else if error.kind() == ErrorKind::Unsupported && error.raw_os_error().is_none() {
+        "save the file as UTF-8, or as UTF-16 with a byte order mark"
     } else {
         "pass the path of a file that this user can read, or - for stdin"
     };

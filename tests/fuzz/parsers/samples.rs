@@ -93,7 +93,10 @@ pub(super) fn operator_files() -> Samples {
     let (cli, curl) = (read("files/cli.json"), read("files/curl.json"));
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(&cli).expect("gzip");
-    let utf16 = String::from_utf8_lossy(&curl).encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let utf16 = format!("\u{feff}{}", String::from_utf8_lossy(&curl))
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
     vec![cli, curl, utf16, gzip.finish().expect("gzip"), read("files/audit.zip")]
 }
 
