@@ -78,14 +78,15 @@ fn wanted(view: &ClusterView, findings: &[Finding]) -> BTreeSet<Question> {
     // On some server versions, a leader keeps sending heartbeats after a write error and `HEALTHZ` hides it,
     // so `RAFTZ` is polled continuously.
     let mut members = view.servers.iter().filter(|server| server.part == Part::Member);
-    let hides_write_errors = members.any(|server| hides_write_error_from_healthz(server.version.as_str()));
+    let mut hides_write_errors =
+        || members.any(|server| hides_write_error_from_healthz(server.version.as_str()));
     // Only `RAFTZ` shows a deleted meta log. Ask before META_006 pages, but not during a typical election.
     let elects_nobody = |group: &GroupView| {
         let lasts = group.leaderless.is_some_and(|streak| streak.duration() >= LEADERLESS_MIN / 2);
         lasts && !group.quorum_gone() && !group.followed
     };
     let needs_raftz =
-        view.servers.len() <= MESH_MAX && (hides_write_errors || view.groups.iter().any(elects_nobody));
+        view.servers.len() <= MESH_MAX && (hides_write_errors() || view.groups.iter().any(elects_nobody));
     let mut wanted: BTreeSet<Question> = needs_raftz.then_some(Question::Raft).into_iter().collect();
     for (group, findings) in check::by_group(view, findings) {
         let has_majority = group.has_majority();

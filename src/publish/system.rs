@@ -168,8 +168,16 @@ impl KnownSystem {
         let former = self.former.iter().filter(|(_, until)| is_recent(**until)).map(|(id, _)| id);
         let mut aliases: BTreeSet<SystemId> = former.cloned().chain(SystemId::of_view(view)).collect();
         if self.name().is_none() && !view.groups.is_empty() {
-            let runs = view.servers.iter().map(|server| &server.id).filter(|run| !run.is_empty());
-            aliases.extend(BTreeSet::from_iter(runs).into_iter().take(RUN_ALIASES_MAX).map(SystemId::of_run));
+            // Keep only the smallest IDs, because sorting those of a large system would slow down every poll.
+            let mut smallest = BTreeSet::new();
+            for run in view.servers.iter().map(|server| &server.id).filter(|run| !run.is_empty()) {
+                if smallest.len() < RUN_ALIASES_MAX {
+                    smallest.insert(run);
+                } else if Some(&run) < smallest.last() && smallest.insert(run) {
+                    smallest.pop_last();
+                }
+            }
+            aliases.extend(smallest.into_iter().map(SystemId::of_run));
         }
         aliases.iter().filter(|id| self.id.as_ref() != Some(id)).map(ToString::to_string).collect()
     }

@@ -190,10 +190,16 @@ impl GroupStores {
         self.first_runs.retain(|id, _| self.members.contains_key(id));
         for (peer, stored) in group.peers.iter().filter_map(|peer| Some((peer, StoreUsage::of(peer)?))) {
             self.first_runs.entry(peer.id).or_insert_with(|| peer.server_id.clone());
-            let was_restarted = |last: &&PeerStore| last.is_emptied || last.run != peer.server_id;
-            let before = self.members.get(&peer.id).filter(was_restarted).filter(|_| stored.streams == 0);
-            let (is_emptied, stored) = before.map_or((false, stored), |before| (true, before.stored));
-            self.members.insert(peer.id, PeerStore { run: peer.server_id.clone(), stored, is_emptied });
+            let new = || PeerStore { run: peer.server_id.clone(), stored, is_emptied: false };
+            let member = self.members.entry(peer.id).or_insert_with(new);
+            let has_new_run = member.run != peer.server_id;
+            if has_new_run {
+                member.run = peer.server_id.clone();
+            }
+            member.is_emptied = (member.is_emptied || has_new_run) && stored.streams == 0;
+            if !member.is_emptied {
+                member.stored = stored;
+            }
         }
     }
 

@@ -235,7 +235,11 @@ impl GroupOutages {
         if group.led {
             self.runs.retain(|id, _| group.peer(*id).is_some());
         }
-        self.runs.extend(answering().map(|peer| (peer.id, peer.server_id.clone())));
+        for peer in answering() {
+            if self.runs.get(&peer.id) != Some(&peer.server_id) {
+                self.runs.insert(peer.id, peer.server_id.clone());
+            }
+        }
         (self.heard, self.silence_reason) = (Some(now), SilenceReason::BetweenEpochs);
     }
 
