@@ -127,8 +127,42 @@ impl<'de> Deserialize<'de> for PeerId {
 /// A longer name is truncated and ends in the hash of the whole name, so that two different names stay
 /// different. Cloning allocates nothing: names of up to 23 bytes are stored in the value itself, longer ones
 /// are shared.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Clone, Eq, Default)]
 pub struct Name(SmolStr);
+
+/// Every poll compares each server ID with several clones of itself. Checking the address first avoids
+/// reading the ID from the heap, which `SmolStr` would do.
+impl PartialEq for Name {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        (self.0.is_heap_allocated() && std::ptr::eq(self.as_str(), other.as_str())) || self.0 == other.0
+    }
+}
+
+/// Orders names like strings. They are the keys of most maps, and for short ones a loop is faster than the
+/// call to `memcmp` that `SmolStr` would make.
+impl Ord for Name {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        if self.0.is_heap_allocated() {
+            return self.0.cmp(&other.0);
+        }
+        let (one, other) = (self.as_str().as_bytes(), other.as_str().as_bytes());
+        for (one, other) in one.iter().zip(other) {
+            if one != other {
+                return one.cmp(other);
+            }
+        }
+        one.len().cmp(&other.len())
+    }
+}
+
+impl PartialOrd for Name {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl Name {
     /// Creates a name, truncating `text` if it is longer than [`NAME_BYTES_MAX`].
@@ -379,6 +413,17 @@ mod tests {
         assert!(name.as_str().len() <= NAME_BYTES_MAX, "{}", name.as_str().len());
         assert_ne!(name, other);
         assert_eq!(Name::new("s1").as_str(), "s1");
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn names_compare_like_strings(both in "a{0,24}", one in "[\0aé]{0,3}", two in "[\0aé]{0,3}") {
+            let (one, two) = (format!("{both}{one}"), format!("{both}{two}"));
+            let names = (Name::new(&one), Name::new(&two));
+            proptest::prop_assert_eq!(names.0.as_str(), &one);
+            proptest::prop_assert_eq!(&names.0.clone(), &names.0);
+            proptest::prop_assert_eq!((names.0.cmp(&names.1), names.0 == names.1), (one.cmp(&two), one == two));
+        }
     }
 
     #[test]

@@ -16,7 +16,6 @@ mod plan;
 mod servers;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::name::{Name, PeerId};
@@ -136,6 +135,7 @@ pub struct Epoch {
 impl Epoch {
     /// Opens the epoch at the moment when its requests are sent.
     pub fn open(mut plan: Plan, now: Stamp) -> Self {
+        let replies = ReceivedReplies::with_capacity(plan.expected.len());
         let servers = PolledServers::expected(std::mem::take(&mut plan.expected));
         Self {
             plan,
@@ -143,7 +143,7 @@ impl Epoch {
             connected_to: None,
             last_reply: now,
             servers,
-            replies: ReceivedReplies::default(),
+            replies,
             peer_coverage: PeerCoverage::default(),
             statsz: BTreeMap::new(),
             contradicted: BTreeSet::new(),
@@ -305,7 +305,7 @@ impl Epoch {
             return self.receive_late(now, epoch, wire::decode_jsz(payload).map(|reply| reply.server));
         }
         match wire::decode_jsz(payload) {
-            Ok(reply) => self.record_reply(now, Arc::new(reply)),
+            Ok(reply) => self.record_reply(now, reply),
             Err(reject) => {
                 if let Some(server) = &reject.server {
                     let key = ServerKey::of(server);
@@ -319,7 +319,7 @@ impl Epoch {
         }
     }
 
-    fn record_reply(&mut self, now: Stamp, reply: Arc<Reply>) {
+    fn record_reply(&mut self, now: Stamp, reply: Reply) {
         self.record_listed_peers(&reply);
         self.last_reply = self.last_reply.max(now);
         let place = self.servers.place(ServerKey::of(&reply.server));
@@ -327,7 +327,7 @@ impl Epoch {
         let answered = self.servers.receive(place, now.since(self.opened));
         if let Some((reply, other)) = self.replies.record_reply(answered, reply) {
             self.counts.duplicate += 1;
-            if !conflict::agree(&reply, &*other) {
+            if !conflict::agree(&reply, other) {
                 self.contradicted.insert((ServerKey::of(&reply.server), reply.server.id.clone()));
             }
             // Keep the reply that sorts last (the higher sequence number), so that arrival order doesn't
@@ -424,13 +424,8 @@ impl Epoch {
         if self.plan.learning {
             self.peer_coverage.receive(reply, meta, &self.servers);
         }
-        if meta.leader.as_ref() != Some(&reply.server.name) {
-            return;
-        }
-        // Don't wait for a corrupt peer ID, because no server can respond with it.
-        for row in meta.rows.iter().filter(|row| row.peer.is_valid()) {
-            let key = ServerKey { domain: reply.server.domain.clone(), peer: row.peer };
-            self.servers.list(key, row.name.as_ref());
+        if meta.leader.as_ref() == Some(&reply.server.name) {
+            self.servers.list(&reply.server.domain, &meta.rows);
         }
     }
 }

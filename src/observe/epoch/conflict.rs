@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::Arc;
 
 use super::ServerKey;
 use crate::base::name::{Name, join_some};
@@ -59,7 +58,7 @@ pub(super) fn agree(one: &Reply, other: &Reply) -> bool {
 /// Returns the conflicts among these replies, sorted. `contradicted` yields each server process that sent two
 /// different responses. The replies must be in the order of their servers' keys.
 pub(super) fn conflicts<'a>(
-    replies: &'a [Arc<Reply>],
+    replies: &'a [Reply],
     contradicted: impl Iterator<Item = (&'a Name, &'a Reply)>,
 ) -> Vec<Conflict> {
     let mut ids: BTreeMap<(ServerKey, ConflictKind, &Name), BTreeSet<&Name>> = BTreeMap::new();
@@ -67,7 +66,7 @@ pub(super) fn conflicts<'a>(
         let key = (ServerKey::of(&reply.server), ConflictKind::Answers, &reply.server.name);
         ids.entry(key).or_default().insert(id);
     }
-    let same_server = |one: &Arc<Reply>, other: &Arc<Reply>| {
+    let same_server = |one: &Reply, other: &Reply| {
         one.server.peer == other.server.peer && one.server.domain == other.server.domain
     };
     for runs in replies.chunk_by(same_server).filter(|runs| runs.len() > 1) {

@@ -1,7 +1,6 @@
 //! Everything that one epoch (one poll of all servers) has collected.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -76,7 +75,7 @@ pub struct EpochData {
     /// The server through which the requests were sent, if that is known.
     pub connected_to: Option<PeerId>,
     /// The `JSZ` replies, one for each server process, in an order that does not depend on their arrival.
-    pub replies: Vec<Arc<Reply>>,
+    pub replies: Vec<Reply>,
     /// Whether the epoch requested `STATSZ`, from all servers or from the domains with a silent peer.
     pub asked_statsz: bool,
     /// The `STATSZ` replies, sorted.
@@ -141,7 +140,7 @@ impl EpochData {
     /// responded under the same name.
     pub fn replies_of(&self, key: &ServerKey) -> impl Iterator<Item = &Reply> + Clone {
         let first = self.replies.partition_point(|reply| key.compare(&reply.server).is_gt());
-        self.replies[first..].iter().map(Arc::as_ref).take_while(|reply| key.compare(&reply.server).is_eq())
+        self.replies[first..].iter().take_while(|reply| key.compare(&reply.server).is_eq())
     }
 
     fn respondent(&self, key: &ServerKey) -> Option<&Respondent> {

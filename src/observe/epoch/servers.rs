@@ -6,12 +6,12 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::ops::Range;
 use std::time::Duration;
 
 use super::{Expected, Respondent, ServerKey};
 use crate::base::name::{Name, PeerId};
-use crate::observe::wire::{Meta, Reply};
+use crate::observe::wire::{Meta, Reply, Row};
 
 /// What an open epoch knows about one server.
 #[derive(Debug, Default)]
@@ -44,6 +44,9 @@ pub(super) struct PolledServers {
     all: Vec<(ServerKey, PolledServer)>,
     /// How many servers the plan expects.
     expected: usize,
+    /// The indices in `all` of each domain's expected servers. Finding the domain first saves comparisons of names,
+    /// which cost much more than those of peer IDs.
+    domains: BTreeMap<Name, Range<usize>>,
     /// The index in `all` of each unexpected server, by domain and peer ID.
     others: BTreeMap<Name, BTreeMap<PeerId, usize>>,
     heard: usize,
@@ -65,6 +68,12 @@ impl PolledServers {
         }
         let silent = expected.len();
         let awaited = expected.iter().filter(|(_, expected)| expected.awaited).count();
+        let mut end = 0;
+        let domains = expected.chunk_by(|(one, _), (other, _)| one.domain == other.domain).map(|servers| {
+            end += servers.len();
+            (servers[0].0.domain.clone(), end - servers.len()..end)
+        });
+        let domains = domains.collect();
         let polled = |Expected { name, awaited }| PolledServer {
             name,
             expected: true,
@@ -72,25 +81,34 @@ impl PolledServers {
             ..PolledServer::default()
         };
         let all = expected.into_iter().map(|(key, expected)| (key, polled(expected))).collect();
-        Self { all, expected: silent, awaited, silent, ..Self::default() }
+        Self { all, expected: silent, domains, awaited, silent, ..Self::default() }
     }
 
     /// Returns the index of the server, and adds it if it is unknown.
     pub(super) fn place(&mut self, key: ServerKey) -> usize {
-        self.find_expected(&key).unwrap_or_else(|| {
-            *self.others.entry(key.domain.clone()).or_default().entry(key.peer).or_insert_with(|| {
-                self.all.push((key, PolledServer::default()));
-                self.all.len() - 1
-            })
+        self.find_expected(self.expected_in(&key.domain), key.peer).unwrap_or_else(|| self.place_other(key))
+    }
+
+    fn place_other(&mut self, key: ServerKey) -> usize {
+        *self.others.entry(key.domain.clone()).or_default().entry(key.peer).or_insert_with(|| {
+            self.all.push((key, PolledServer::default()));
+            self.all.len() - 1
         })
     }
 
-    fn find_expected(&self, key: &ServerKey) -> Option<usize> {
-        self.all[..self.expected].binary_search_by(|(there, _)| there.cmp(key)).ok()
+    fn expected_in(&self, domain: &Name) -> Range<usize> {
+        self.domains.get(domain).cloned().unwrap_or_default()
+    }
+
+    /// Returns the index of a peer, given the indices of its domain's expected servers.
+    fn find_expected(&self, domain: Range<usize>, peer: PeerId) -> Option<usize> {
+        let first = domain.start;
+        self.all[domain].binary_search_by_key(&peer, |(key, _)| key.peer).ok().map(|place| first + place)
     }
 
     fn find(&self, key: &ServerKey) -> Option<usize> {
-        self.find_expected(key).or_else(|| self.others.get(&key.domain)?.get(&key.peer).copied())
+        self.find_expected(self.expected_in(&key.domain), key.peer)
+            .or_else(|| self.others.get(&key.domain)?.get(&key.peer).copied())
     }
 
     fn get_mut(&mut self, key: &ServerKey) -> Option<&mut PolledServer> {
@@ -141,9 +159,19 @@ impl PolledServers {
         self.all[place].1.name = Some(name.clone());
     }
 
-    /// Records that a leader lists a server.
-    pub(super) fn list(&mut self, key: ServerKey, name: Option<&Name>) {
-        let place = self.place(key);
+    /// Records the servers that a leader in this domain lists.
+    pub(super) fn list(&mut self, domain: &Name, rows: &[Row]) {
+        let expected = self.expected_in(domain);
+        // Don't wait for a corrupt peer ID, because no server can respond with it.
+        for row in rows.iter().filter(|row| row.peer.is_valid()) {
+            let place = self
+                .find_expected(expected.clone(), row.peer)
+                .unwrap_or_else(|| self.place_other(ServerKey { domain: domain.clone(), peer: row.peer }));
+            self.mark_listed(place, row.name.as_ref());
+        }
+    }
+
+    fn mark_listed(&mut self, place: usize, name: Option<&Name>) {
         let (_, polled) = &mut self.all[place];
         if !std::mem::replace(&mut polled.listed, true) {
             let silent = polled.delay.is_none();
@@ -178,22 +206,20 @@ impl PolledServers {
 
     /// Returns all servers and all replies, both in the order of the keys. The replies of one server are
     /// ordered by server ID.
-    pub(super) fn close(self, replies: ReceivedReplies) -> (Vec<Respondent>, Vec<Arc<Reply>>) {
-        let ReceivedReplies { received, several } = replies;
-        let mut received: Vec<Option<Arc<Reply>>> = received.into_iter().map(Some).collect();
-        let mut in_order = Vec::with_capacity(received.len());
+    pub(super) fn close(self, replies: ReceivedReplies) -> (Vec<Respondent>, Vec<Reply>) {
+        let ReceivedReplies { mut received, several } = replies;
+        let mut order: Vec<usize> = Vec::with_capacity(received.len());
         let respondent = |(key, polled)| {
             let PolledServer { mut name, delay, reply_status: ReplyStatus { first, answers }, .. } = polled;
-            let before = in_order.len();
-            let mut next = |place: usize| in_order.extend(received.get_mut(place).and_then(Option::take));
+            let before = order.len();
             match first.map(|place| several.get(&place).ok_or(place)) {
-                Some(Ok(runs)) => runs.values().for_each(|place| next(*place)),
-                Some(Err(place)) => next(place),
+                Some(Ok(runs)) => order.extend(runs.values()),
+                Some(Err(place)) => order.push(place),
                 None => {}
             }
             // If the server sent several replies, use the name in the reply that sorts last, so that arrival
             // order doesn't matter.
-            let last = in_order[before..].last().filter(|_| answers > 1);
+            let last = order[before..].last().filter(|_| answers > 1).map(|place| &received[*place]);
             if let Some(reply) = last
                 && name.as_ref() != Some(&reply.server.name)
             {
@@ -201,7 +227,9 @@ impl PolledServers {
             }
             Respondent { key, name, delay }
         };
-        (self.sorted().into_iter().map(respondent).collect(), in_order)
+        let respondents = self.sorted().into_iter().map(respondent).collect();
+        rearrange(&mut received, order);
+        (respondents, received)
     }
 
     /// Returns all servers in the order of their keys.
@@ -214,16 +242,21 @@ impl PolledServers {
         let others = others.into_values().flat_map(BTreeMap::into_values);
         let mut order: Vec<usize> = (0..expected).chain(others).collect();
         order.sort_by_key(|place| &all[*place].0);
-        let mut targets = vec![0; all.len()];
-        order.into_iter().enumerate().for_each(|(target, place)| targets[place] = target);
-        for place in 0..all.len() {
-            while targets[place] != place {
-                let target = targets[place];
-                all.swap(place, target);
-                targets.swap(place, target);
-            }
-        }
+        rearrange(&mut all, order);
         all
+    }
+}
+
+/// Moves `items[order[n]]` to index `n`, without a second copy of the items. `order` must hold each index once.
+fn rearrange<T>(items: &mut [T], order: Vec<usize>) {
+    let mut targets = vec![0; items.len()];
+    order.into_iter().enumerate().for_each(|(target, place)| targets[place] = target);
+    for place in 0..items.len() {
+        while targets[place] != place {
+            let target = targets[place];
+            items.swap(place, target);
+            targets.swap(place, target);
+        }
     }
 }
 
@@ -267,15 +300,19 @@ impl PeerCoverage {
 }
 
 /// The replies of an open epoch in the order of arrival, one for each server process.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ReceivedReplies {
-    received: Vec<Arc<Reply>>,
+    received: Vec<Reply>,
     /// For each server name that responded with several server IDs, the reply indices by ID. The outer key is
     /// the index of the first reply.
     several: BTreeMap<usize, BTreeMap<Name, usize>>,
 }
 
 impl ReceivedReplies {
+    pub(super) fn with_capacity(replies: usize) -> Self {
+        Self { received: Vec::with_capacity(replies), several: BTreeMap::new() }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.received.is_empty()
     }
@@ -294,8 +331,8 @@ impl ReceivedReplies {
     pub(super) fn record_reply(
         &mut self,
         reply_status: &mut ReplyStatus,
-        reply: Arc<Reply>,
-    ) -> Option<(Arc<Reply>, &mut Arc<Reply>)> {
+        reply: Reply,
+    ) -> Option<(Reply, &mut Reply)> {
         let place = self.received.len();
         let Some(first) = reply_status.first else {
             reply_status.first = Some(place);
@@ -319,7 +356,7 @@ impl ReceivedReplies {
 }
 
 /// Finds the reply with this key and server ID. `replies` must be sorted.
-pub(super) fn of_run<'a>(replies: &'a [Arc<Reply>], key: &ServerKey, id: &Name) -> Option<&'a Reply> {
-    let of = |reply: &Arc<Reply>| key.compare(&reply.server).reverse().then_with(|| reply.server.id.cmp(id));
-    replies.binary_search_by(of).ok().map(|place| &*replies[place])
+pub(super) fn of_run<'a>(replies: &'a [Reply], key: &ServerKey, id: &Name) -> Option<&'a Reply> {
+    let of = |reply: &Reply| key.compare(&reply.server).reverse().then_with(|| reply.server.id.cmp(id));
+    replies.binary_search_by(of).ok().map(|place| &replies[place])
 }

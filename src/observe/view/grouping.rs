@@ -168,7 +168,7 @@ fn components<'a>(epoch: &'a EpochData, history: &History, remarks: &mut Remarks
     let (mut members, mut nodes, mut sets) = (Vec::new(), Vec::new(), DisjointSets::default());
     for reply in &epoch.replies {
         let JetStream::Member(meta) = &reply.jetstream else { continue };
-        members.push((&**reply, meta));
+        members.push((reply, meta));
         let domain = sets.domain(&reply.server.domain);
         let own = sets.node(domain, reply.server.peer);
         let leader = meta.leader_id.map(|leader| sets.node(domain, leader));

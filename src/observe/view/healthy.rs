@@ -1,7 +1,5 @@
 //! Builds the view of a single domain, provided that it is completely healthy.
 
-use std::sync::Arc;
-
 use super::{Answer, GroupView, History, Opinion, PeerView, merge};
 use crate::base::rules::Rules;
 use crate::observe::epoch::EpochData;
@@ -12,7 +10,7 @@ use crate::observe::wire::Reply;
 ///
 /// Returns `None` unless all servers follow one leader, the leader lists exactly these servers and all as
 /// current, and the replies give rise to no warning or note.
-pub fn healthy_group(replies: &[Arc<Reply>], epoch: &EpochData, rules: &Rules) -> Option<GroupView> {
+pub fn healthy_group(replies: &[Reply], epoch: &EpochData, rules: &Rules) -> Option<GroupView> {
     let domain = &replies.first()?.server.domain;
     let mut part = epoch.clone();
     part.replies = replies.to_vec();

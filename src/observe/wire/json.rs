@@ -141,28 +141,30 @@ pub(super) struct MetaCluster<'a> {
     #[serde(default)]
     pub(super) rescue: bool,
     pub(super) pending: Option<Amount>,
-    pub(super) snapshot: Option<Object<Snapshot>>,
+    #[serde(borrow)]
+    pub(super) snapshot: Option<Object<Snapshot<'a>>>,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Snapshot {
-    #[serde(default, deserialize_with = "time")]
-    pub(super) last_time: Option<Amount>,
+pub(super) struct Snapshot<'a> {
+    #[serde(borrow)]
+    pub(super) last_time: Option<Time<'a>>,
     pub(super) last_duration: Option<Amount>,
 }
 
-/// Converts a timestamp to seconds since 1970. Returns 0 for Go's zero time (year 1), which servers send for
-/// an unset time.
-pub(super) fn seconds(time: &str) -> i64 {
-    if time.starts_with("0001") {
-        return 0;
-    }
-    parse_wall_ns(time).map_or(0, |wall_ns| wall_ns / 1_000_000_000)
-}
+/// A timestamp as it was sent. A bare `Cow` inside an `Option` would never borrow from the payload.
+#[derive(Deserialize)]
+#[serde(transparent)]
+pub(super) struct Time<'a>(#[serde(borrow)] pub(super) Cow<'a, str>);
 
-fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Amount>, D::Error> {
-    let time = Option::<Cow<'de, str>>::deserialize(deserializer)?;
-    Ok(time.map(|time| Amount(seconds(&time))))
+impl Time<'_> {
+    /// Returns the seconds since 1970, or 0 for Go's zero time (year 1), which servers send for an unset time.
+    fn seconds(self) -> Amount {
+        if self.0.starts_with("0001") {
+            return Amount(0);
+        }
+        Amount(parse_wall_ns(&self.0).map_or(0, |wall_ns| wall_ns / 1_000_000_000))
+    }
 }
 
 #[derive(Deserialize)]
@@ -261,7 +263,7 @@ impl MetaCluster<'_> {
         let (duration, time) = snapshot.unwrap_or_default();
         usage.pending = amount("pending", self.pending, flaws);
         usage.snapshot_ns = reading("snapshot.last_duration", duration, SNAPSHOT_NS_MAX, flaws);
-        usage.snapshot_time = amount("snapshot.last_time", time, flaws);
+        usage.snapshot_time = amount("snapshot.last_time", time.map(Time::seconds), flaws);
         Meta {
             cluster: Name::new(&self.name),
             leader: named.or_else(itself),

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use super::fields::{Fields, Flaws};
 use super::json::{
-    ApiError, Config, JszData, JszReply, MetaCluster, Replica, Server, Snapshot, StatszReply, seconds,
+    ApiError, Config, JszData, JszReply, MetaCluster, Replica, Server, Snapshot, StatszReply, Time,
 };
 use super::shapes::{Amount, Object};
 use super::statsz::StatszData;
@@ -141,9 +141,9 @@ fn meta_cluster(meta: &Fields<'_>, flaws: &mut Flaws) -> MetaCluster<'static> {
     }
 }
 
-fn snapshot(snapshot: &Fields<'_>, flaws: &mut Flaws) -> Snapshot {
+fn snapshot(snapshot: &Fields<'_>, flaws: &mut Flaws) -> Snapshot<'static> {
     Snapshot {
-        last_time: snapshot.has("last_time").then(|| Amount(seconds(&snapshot.text("last_time", flaws)))),
+        last_time: snapshot.has("last_time").then(|| Time(snapshot.text("last_time", flaws).into())),
         last_duration: amount(snapshot, "last_duration", flaws),
     }
 }

@@ -6,7 +6,6 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::History;
@@ -140,7 +139,7 @@ impl DomainMoves {
                 *domain = change.old.clone();
             }
         };
-        let replies = epoch.replies.iter_mut().map(|reply| &mut Arc::make_mut(reply).server);
+        let replies = epoch.replies.iter_mut().map(|reply| &mut reply.server);
         replies
             .chain(epoch.statsz.iter_mut().map(|statsz| &mut statsz.server))
             .chain(epoch.announcements.iter_mut().map(|(_, announcement)| &mut announcement.server))
