@@ -3,7 +3,6 @@
 //! Peers are identified by their IDs. Names are only for display, because a leader lists every peer by its ID
 //! but may not know its name.
 
-mod shared_str;
 mod short;
 
 use std::borrow::Cow;
@@ -12,8 +11,8 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
+use smol_str::SmolStr;
 
-use shared_str::SharedStr;
 pub(crate) use short::{ShortNames, elided, first_label};
 
 /// The longest name that is kept in full, in bytes. nats-server allows longer ones, but nobody reads them.
@@ -71,15 +70,9 @@ impl PeerId {
     /// Returns the ID as it was sent, including unprintable characters. Use this for machine-readable output
     /// and hashes, and `Display` for human-readable output.
     pub(crate) fn as_str(&self) -> &str {
-        // The bytes were copied from a `str`, so they are valid UTF-8.
-        std::str::from_utf8(self.as_bytes()).unwrap_or_default()
-    }
-
-    /// Returns the bytes of [`Self::as_str`] without the cost of UTF-8 validation.
-    #[inline]
-    pub(crate) fn as_bytes(&self) -> &[u8] {
         let unused = u128::from_be_bytes(self.0).trailing_zeros() as usize / 8;
-        &self.0[..PEER_ID_BYTES_MAX - unused]
+        // The bytes were copied from a `str`, so they are valid UTF-8.
+        std::str::from_utf8(&self.0[..PEER_ID_BYTES_MAX - unused]).unwrap_or_default()
     }
 }
 
@@ -132,16 +125,50 @@ impl<'de> Deserialize<'de> for PeerId {
 /// An untrusted server, cluster or domain name, limited to [`NAME_BYTES_MAX`] bytes.
 ///
 /// A longer name is truncated and ends in the hash of the whole name, so that two different names stay
-/// different. Cloning allocates nothing: names of usual length are stored in the value itself, longer ones
+/// different. Cloning allocates nothing: names of up to 23 bytes are stored in the value itself, longer ones
 /// are shared.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(crate) struct Name(SharedStr);
+#[derive(Clone, Eq, Default)]
+pub(crate) struct Name(SmolStr);
+
+/// Every poll compares each server ID with several clones of itself. Checking the address first avoids
+/// reading the ID from the heap, which `SmolStr` would do.
+impl PartialEq for Name {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        (self.0.is_heap_allocated() && std::ptr::eq(self.as_str(), other.as_str())) || self.0 == other.0
+    }
+}
+
+/// Orders names like strings. They are the keys of most maps, and for short ones a loop is faster than the
+/// call to `memcmp` that `SmolStr` would make.
+impl Ord for Name {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        if self.0.is_heap_allocated() {
+            return self.0.cmp(&other.0);
+        }
+        let (one, other) = (self.as_str().as_bytes(), other.as_str().as_bytes());
+        for (one, other) in one.iter().zip(other) {
+            if one != other {
+                return one.cmp(other);
+            }
+        }
+        one.len().cmp(&other.len())
+    }
+}
+
+impl PartialOrd for Name {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl Name {
     /// Creates a name, truncating `text` if it is longer than [`NAME_BYTES_MAX`].
     #[inline]
     pub(crate) fn new(text: &str) -> Self {
-        if text.len() <= NAME_BYTES_MAX { Self(SharedStr::new(text)) } else { Self::truncated(text) }
+        if text.len() <= NAME_BYTES_MAX { Self(SmolStr::new(text)) } else { Self::truncated(text) }
     }
 
     fn truncated(text: &str) -> Self {
@@ -149,18 +176,12 @@ impl Name {
         while !text.is_char_boundary(end) {
             end -= 1;
         }
-        Self(SharedStr::new(&format!("{}…{}", &text[..end], PeerId::of_server(text))))
+        Self(SmolStr::new(format!("{}…{}", &text[..end], PeerId::of_server(text))))
     }
 
     /// Returns the stored name without escaping it. Use [`printable`] to display it.
     pub(crate) fn as_str(&self) -> &str {
         self.0.as_str()
-    }
-
-    /// Returns the bytes of [`Self::as_str`] without the cost of UTF-8 validation.
-    #[inline]
-    pub(crate) fn as_bytes(&self) -> &[u8] {
-        self.0.as_bytes()
     }
 
     /// Whether this name may have been truncated, in which case no server would recognize it.
@@ -170,7 +191,7 @@ impl Name {
 
     /// Whether the name is empty.
     pub(crate) fn is_empty(&self) -> bool {
-        self.as_bytes().is_empty()
+        self.0.is_empty()
     }
 }
 
@@ -387,6 +408,17 @@ mod tests {
         assert!(name.as_str().len() <= NAME_BYTES_MAX, "{}", name.as_str().len());
         assert_ne!(name, other);
         assert_eq!(Name::new("s1").as_str(), "s1");
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn names_compare_like_strings(both in "a{0,24}", one in "[\0aé]{0,3}", two in "[\0aé]{0,3}") {
+            let (one, two) = (format!("{both}{one}"), format!("{both}{two}"));
+            let names = (Name::new(&one), Name::new(&two));
+            proptest::prop_assert_eq!(names.0.as_str(), &one);
+            proptest::prop_assert_eq!(&names.0.clone(), &names.0);
+            proptest::prop_assert_eq!((names.0.cmp(&names.1), names.0 == names.1), (one.cmp(&two), one == two));
+        }
     }
 
     #[test]

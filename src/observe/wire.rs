@@ -11,14 +11,12 @@
 //! This module does not know what a reply means for a peer: see [`crate::observe::view`].
 
 mod advisory;
-mod extra;
 mod fields;
 pub(crate) mod health;
 mod json;
 mod lenient;
 mod shapes;
 mod statsz;
-mod template;
 pub(crate) mod version;
 
 use std::fmt;
@@ -28,7 +26,6 @@ use std::time::Duration;
 pub(crate) use advisory::{Advisory, AdvisoryKind, ELECTIONS, SUBJECTS as ADVISORIES, decode_advisory};
 pub(crate) use fields::FLAWS_MAX;
 pub(crate) use statsz::Statsz;
-pub(crate) use template::{Changes, Template, Templates};
 pub(crate) use version::{Version, decides_alone, version};
 pub(crate) use version::{
     has_raftz, has_rescue, healthz_can_deadlock, hides_write_error_from_healthz, responds_in_lame_duck_mode,
@@ -37,7 +34,6 @@ pub(crate) use version::{
 use serde::{Deserialize, Serialize};
 
 use crate::base::name::{Name, PeerId};
-use extra::WithExtra;
 use fields::Flaws;
 use shapes::Object;
 
@@ -45,11 +41,6 @@ use shapes::Object;
 pub(crate) const REPLY_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of entries read from one list of replicas or routes. Further entries are only counted.
 pub(crate) const ROWS_MAX: usize = 20_000;
-/// The largest valid number of bytes, streams or requests. A server whose counter underflows reports values
-/// like 2^64 - 1.
-const AMOUNT_MAX: i64 = 1 << 60;
-/// The longest valid duration of a meta group snapshot: 1 day.
-const SNAPSHOT_NS_MAX: i64 = 24 * 60 * 60 * 1_000_000_000;
 /// If a reply is too large, only this many bytes of it are searched for its sender.
 const ENVELOPE_BYTES_MAX: usize = 64 << 10;
 
@@ -88,22 +79,6 @@ pub(crate) struct Reply {
     pub(crate) flaws: Vec<String>,
 }
 
-impl Reply {
-    /// Whether both replies come from the same server process and are equal except for the sequence number,
-    /// the times since the last contacts, and the load. Never true for replies with flaws.
-    pub(crate) fn says_the_same(&self, other: &Self) -> bool {
-        let (one, two) = (&self.server, &other.server);
-        let same_run = one.peer == two.peer
-            && (&one.name, &one.id, &one.cluster, &one.domain, &one.version)
-                == (&two.name, &two.id, &two.cluster, &two.domain, &two.version);
-        let same_part = match (&self.jetstream, &other.jetstream) {
-            (JetStream::Member(one), JetStream::Member(two)) => one.says_the_same(two),
-            (one, two) => one == two,
-        };
-        same_run && same_part && self.flaws.is_empty() && other.flaws.is_empty()
-    }
-}
-
 /// A server's JetStream state, as the server reports it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(clippy::large_enum_variant, reason = "nearly every reply is that of a member")]
@@ -123,15 +98,6 @@ impl JetStream {
     /// Returns what a peer reports about its meta group.
     pub(crate) fn meta(&self) -> Option<&Meta> {
         if let Self::Member(meta) = self { Some(meta) } else { None }
-    }
-
-    fn meta_mut(&mut self) -> Option<&mut Meta> {
-        if let Self::Member(meta) = self { Some(meta) } else { None }
-    }
-
-    /// Returns the load of a peer.
-    pub(crate) fn usage(&self) -> Option<&Usage> {
-        self.meta().map(|meta| &meta.usage)
     }
 }
 
@@ -161,7 +127,7 @@ pub(crate) struct Meta {
     pub(crate) usage: Usage,
 }
 
-/// A peer's JetStream load as it reports it: streams, consumers, storage and pending API requests.
+/// A peer's JetStream load as it reports it: streams, consumers, storage, memory and pending API requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Usage {
     /// How many stream replicas the peer stores (`data.streams`).
@@ -175,6 +141,14 @@ pub(crate) struct Usage {
     pub(crate) reserved_storage: Reading,
     /// How many bytes of disk JetStream may use (`data.config.max_storage`); 0 before JetStream has started.
     pub(crate) max_storage: Reading,
+    /// How many bytes the peer's streams use in memory (`data.memory`).
+    pub(crate) memory: Reading,
+    /// How many bytes of memory the peer's streams have reserved (`data.reserved_memory`).
+    pub(crate) reserved_memory: Reading,
+    /// How many bytes of memory JetStream may use (`data.config.max_memory`).
+    pub(crate) max_memory: Reading,
+    /// How many accounts have JetStream enabled on the peer (`data.accounts`).
+    pub(crate) accounts: Reading,
     /// How many JetStream API requests wait (`meta_cluster.pending`, since 2.10.21).
     pub(crate) pending: Reading,
     /// How many nanoseconds the last snapshot of the meta group took on this server
@@ -185,26 +159,22 @@ pub(crate) struct Usage {
     pub(crate) snapshot_time: Reading,
 }
 
-/// A number in the report of a server; absent if it was not sent or is invalid.
+/// A number in the report of a server; absent if it was not sent or is invalid. It is half the size of an
+/// `Option<u64>`, which counts because every reply and every peer in a view holds a [`Usage`].
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Reading {
-    number: Option<NonZeroU64>,
-    /// Storage for the numbers of [`extra::ExtraUsage`], because adding a field to [`Usage`] would break the
-    /// public API.
-    extra: extra::Slots,
-}
+pub(crate) struct Reading(Option<NonZeroU64>);
 
 impl Reading {
     /// Returns the number; `None` if it is absent.
     pub(crate) fn get(self) -> Option<u64> {
-        self.number.map(|above| above.get() - 1)
+        self.0.map(|above| above.get() - 1)
     }
 }
 
 impl From<u64> for Reading {
     /// Stores `number + 1`, because 0 represents an absent value. Valid numbers are far below `u64::MAX`.
     fn from(number: u64) -> Self {
-        Self { number: NonZeroU64::new(number.saturating_add(1)), ..Self::default() }
+        Self(NonZeroU64::new(number.saturating_add(1)))
     }
 }
 
@@ -215,17 +185,6 @@ impl fmt::Debug for Reading {
 }
 
 impl Meta {
-    fn says_the_same(&self, other: &Self) -> bool {
-        let Self { cluster, leader, leader_id, rows, unreadable_rows, size, quorum_needed, rescue, usage: _ } =
-            self;
-        let same_row = |(one, two): (&Row, &Row)| Row { active_ns: two.active_ns, ..one.clone() } == *two;
-        (cluster, leader, leader_id) == (&other.cluster, &other.leader, &other.leader_id)
-            && (unreadable_rows, size) == (&other.unreadable_rows, &other.size)
-            && (quorum_needed, rescue) == (&other.quorum_needed, &other.rescue)
-            && rows.len() == other.rows.len()
-            && rows.iter().zip(&other.rows).all(same_row)
-    }
-
     /// Whether the reply contains no information about the group. Even a peer that knows no leader reports
     /// the size.
     fn is_uninformative(&self) -> bool {
@@ -233,58 +192,16 @@ impl Meta {
     }
 }
 
-/// One number of a [`Usage`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum UsageField {
-    Streams,
-    Consumers,
-    Storage,
-    ReservedStorage,
-    MaxStorage,
-    Pending,
-    Snapshot,
-    SnapshotTime,
-    /// The number with this index in [`extra::FIELDS`].
-    Extra(usize),
-}
-
-impl UsageField {
-    fn is_limit(self) -> bool {
-        if let Self::Extra(index) = self { extra::FIELDS[index].is_limit } else { self == Self::MaxStorage }
-    }
-}
-
 impl Usage {
     /// Returns a copy in which the file storage fields hold `memory`, `reserved_memory` and `max_memory`
     /// instead.
     pub(crate) fn of_memory(self) -> Self {
-        let extra = self.extra();
-        let [storage, reserved_storage, max_storage] =
-            [extra.memory, extra.reserved_memory, extra.max_memory]
-                .map(|number| number.map(Reading::from).unwrap_or_default());
-        Self { storage, reserved_storage, max_storage, ..self }
-    }
-
-    /// Sets a usage field to the number that the server sent. If the number is out of range, clears the field
-    /// and returns false.
-    #[inline]
-    fn set(&mut self, field: UsageField, number: i64) -> bool {
-        let most = if field == UsageField::Snapshot { SNAPSHOT_NS_MAX } else { AMOUNT_MAX };
-        let valid = Some(number).filter(|number| (0..=most).contains(number)).map(i64::unsigned_abs);
-        let place = match field {
-            UsageField::Streams => &mut self.streams.number,
-            UsageField::Consumers => &mut self.consumers.number,
-            UsageField::Storage => &mut self.storage.number,
-            UsageField::ReservedStorage => &mut self.reserved_storage.number,
-            UsageField::MaxStorage => &mut self.max_storage.number,
-            UsageField::Pending => &mut self.pending.number,
-            UsageField::Snapshot => &mut self.snapshot_ns.number,
-            UsageField::SnapshotTime => &mut self.snapshot_time.number,
-            UsageField::Extra(index) => self.slot(index),
-        };
-        *place = valid.and_then(|number| Reading::from(number).number);
-        // A server without a limit sends a negative number. It counts as absent and is not an error.
-        valid.is_some() || (number < 0 && field.is_limit())
+        Self {
+            storage: self.memory,
+            reserved_storage: self.reserved_memory,
+            max_storage: self.max_memory,
+            ..self
+        }
     }
 }
 
@@ -383,7 +300,7 @@ fn jsz(json: json::JszReply<'_>, flaws: Flaws) -> Result<Reply, Reject> {
     let server = json.server.0.into_server()?;
     match (json.error, json.data) {
         (Some(Object(error)), _) => Err(error.into_reject(server)),
-        (None, Some(WithExtra(data, extra))) => data.into_reply(extra, server, flaws),
+        (None, Some(Object(data))) => data.into_reply(server, flaws),
         (None, None) => Err(malformed("the reply holds neither data nor an error", Some(server))),
     }
 }

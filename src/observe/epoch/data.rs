@@ -1,7 +1,6 @@
 //! Everything that one epoch (one poll of all servers) has collected.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -76,7 +75,7 @@ pub struct EpochData {
     /// The server through which the requests were sent, if that is known.
     pub(crate) connected_to: Option<PeerId>,
     /// The `JSZ` replies, one for each server process, in an order that does not depend on their arrival.
-    pub(crate) replies: Vec<Arc<Reply>>,
+    pub(crate) replies: Vec<Reply>,
     /// Whether the epoch requested `STATSZ`, from all servers or from the domains with a silent peer.
     pub(crate) asked_statsz: bool,
     /// The `STATSZ` replies, sorted.
@@ -96,9 +95,6 @@ pub struct EpochData {
     pub(crate) respondents: Vec<Respondent>,
     /// How many servers responded in time, including with unreadable replies.
     pub(crate) heard: usize,
-    /// Whether a server whose reply is otherwise unchanged reports a different load. Always false if the
-    /// previous epoch is not known.
-    pub(crate) new_loads: bool,
     /// The first few unreadable messages, as examples.
     pub(crate) rejects: Vec<Reject>,
     /// The first few late responses, as examples.
@@ -116,12 +112,6 @@ pub(crate) struct Respondent {
     pub(crate) name: Option<Name>,
     /// How long it took until the server sent anything; `None` if it sent nothing in time.
     pub(crate) delay: Option<Duration>,
-    /// How many responses the server gave, readable or not.
-    pub(crate) answers: u32,
-    /// Whether the server sent exactly one response, which repeats its response in the previous epoch (same
-    /// server ID). The sequence number, contact times and load are not compared. Always false if the previous
-    /// epoch is not known.
-    pub(crate) unchanged: bool,
 }
 
 impl EpochData {
@@ -146,44 +136,11 @@ impl EpochData {
         self.respondents.iter().filter(|respondent| respondent.delay.is_none())
     }
 
-    /// Returns all replies except those of servers marked [`Respondent::unchanged`].
-    pub(crate) fn changed(&self) -> Vec<&Reply> {
-        if !self.respondents.iter().any(|respondent| respondent.unchanged) {
-            return self.replies.iter().map(Arc::as_ref).collect();
-        }
-        let mut replies = self.replies.as_slice();
-        let mut changed = Vec::new();
-        // Both lists are in the order of the keys, and an unchanged server has exactly one reply.
-        for Respondent { key, unchanged, .. } in self.respondents.iter().filter(|heard| heard.answers > 0) {
-            while let Some((reply, rest)) = replies.split_first() {
-                if !unchanged && key.compare(&reply.server).is_ne() {
-                    break;
-                }
-                replies = rest;
-                if *unchanged {
-                    break;
-                }
-                changed.push(&**reply);
-            }
-        }
-        changed
-    }
-
-    /// Returns a server's reply, if any. `place` is the reply's index in the previous epoch: it is tried
-    /// first, and then updated.
-    pub(crate) fn reply(&self, key: &ServerKey, place: &mut usize) -> Option<&Reply> {
-        let of = |reply: &Arc<Reply>| key.compare(&reply.server).reverse();
-        if self.replies.get(*place).is_none_or(|reply| of(reply).is_ne()) {
-            *place = self.replies.binary_search_by(of).ok()?;
-        }
-        Some(&*self.replies[*place])
-    }
-
     /// Returns all replies with this domain and peer ID. There are several if more than one server process
     /// responded under the same name.
     pub(crate) fn replies_of(&self, key: &ServerKey) -> impl Iterator<Item = &Reply> + Clone {
         let first = self.replies.partition_point(|reply| key.compare(&reply.server).is_gt());
-        self.replies[first..].iter().map(Arc::as_ref).take_while(|reply| key.compare(&reply.server).is_eq())
+        self.replies[first..].iter().take_while(|reply| key.compare(&reply.server).is_eq())
     }
 
     fn respondent(&self, key: &ServerKey) -> Option<&Respondent> {
