@@ -18,12 +18,15 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use crate::base::rejection::Rejection;
 use crate::decide::advice::Advice;
 use crate::decide::check::{Cause, CauseKind, Grounds, Verdict};
 use crate::decide::diagnosis::Diagnosis;
+use crate::present::assets::AssetOverview;
 use crate::present::report::Status;
 use crate::publish::event::heartbeat::ActiveIncident;
 use crate::publish::event::{Evidence, Monitor};
+use crate::publish::history::HistoryReply;
 
 pub use super::assessment::Counts;
 pub use super::page;
@@ -70,6 +73,33 @@ pub struct SystemStatus {
     pub left_out: BTreeMap<String, u64>,
     /// The watcher's identity and statistics.
     pub watcher: WatcherStatus,
+    /// The affected streams and consumers. Only a watcher sets this field and the following ones, so
+    /// `view --watch` omits them.
+    #[serde(flatten)]
+    pub(crate) assets: Option<AssetOverview>,
+    /// The recent incidents.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) history: Option<HistoryReply>,
+    /// The watchers of this system, the active one first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) watchers: Option<Vec<ListedWatcher>>,
+    /// Set while the servers reject the watcher's credentials.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) credentials_rejected: Option<Rejection>,
+}
+
+/// An entry in the status page's list of watchers, built from that watcher's latest election message.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct ListedWatcher {
+    pub(crate) instance: String,
+    pub(crate) name: String,
+    /// The watcher's host name; `null` if it didn't report one.
+    pub(crate) host: Option<String>,
+    /// The NATS server that the watcher is connected to.
+    pub(crate) server: String,
+    pub(crate) role: &'static str,
+    /// When the watcher's latest message was received. RFC 3339, UTC.
+    pub(crate) heard: String,
 }
 
 /// The statistics of an epoch.

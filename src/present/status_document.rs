@@ -15,47 +15,20 @@ use super::status::{SystemStatus, WatcherStatus, metrics};
 use crate::base::rejection::Rejection;
 use crate::decide::alert::AlertTable;
 use crate::decide::check::{self, Severity};
-use crate::publish::event::Extended;
-use crate::publish::history::HistoryReply;
 
 /// The data behind the status page, `/status.json`, `/events` and `/metrics`.
 #[derive(Debug, Default)]
 pub(crate) struct StatusDocument {
     pub(crate) status: Option<SystemStatus>,
-    pub(crate) extra_fields: ExtraStatusFields,
+    /// Set while the servers reject the watcher's credentials. The status page needs this even before the first
+    /// poll, when there is no status.
+    pub(crate) rejection: Option<Rejection>,
     /// A copy of the active watcher's status. A reserve watcher doesn't poll, so it serves this copy. The
     /// copy is never used for metrics.
     pub(crate) relayed: Option<Arc<RelayedStatus>>,
     pub(crate) numbers: Option<Numbers>,
     /// The group and peer ID of each peer that has a critical META_001 alert.
     pub(crate) critical: BTreeSet<(String, String)>,
-}
-
-/// The fields of `/status.json` that the public [`SystemStatus`] type doesn't have.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct ExtraStatusFields {
-    #[serde(flatten)]
-    pub(crate) assets: AssetOverview,
-    pub(crate) history: Option<HistoryReply>,
-    pub(crate) watchers: Vec<ListedWatcher>,
-    /// Set while the servers reject the watcher's credentials. The status page also needs this before the
-    /// first poll, when `/status.json` is still `null`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) credentials_rejected: Option<Rejection>,
-}
-
-/// An entry in the status page's list of watchers, built from that watcher's latest election message.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct ListedWatcher {
-    pub(crate) instance: String,
-    pub(crate) name: String,
-    /// The watcher's host name; `null` if it didn't report one.
-    pub(crate) host: Option<String>,
-    /// The NATS server that the watcher is connected to.
-    pub(crate) server: String,
-    pub(crate) role: &'static str,
-    /// When the watcher's latest message was received. RFC 3339, UTC.
-    pub(crate) heard: String,
 }
 
 /// The content of the active watcher's status page. It is sent to reserve watchers, which don't poll and so
@@ -83,7 +56,7 @@ impl StatusDocument {
     /// status.
     pub(crate) fn document(&self) -> String {
         let Some((relayed, own)) = self.relayed.as_ref().zip(self.numbers.clone()) else {
-            return serde_json::to_string(&self.own()).unwrap_or_else(|_| "null".to_owned());
+            return serde_json::to_string(&self.status).unwrap_or_else(|_| "null".to_owned());
         };
         // The `watcher` field must describe the watcher that serves the request, so move the active watcher's
         // details to the `source` field.
@@ -96,8 +69,8 @@ impl StatusDocument {
         Value::Object(document).to_string()
     }
 
-    fn own(&self) -> Option<impl Serialize> {
-        self.status.as_ref().map(|base| Extended { base, extra_fields: &self.extra_fields })
+    fn assets(&self) -> &AssetOverview {
+        self.status.as_ref().and_then(|status| status.assets.as_ref()).unwrap_or(AssetOverview::NONE)
     }
 
     /// Returns the plain text that the status page shows when JavaScript is disabled.
@@ -106,21 +79,20 @@ impl StatusDocument {
             return relayed.text.clone();
         }
         let status = self.status.clone().map(|mut status| {
-            status.note_assets(&self.extra_fields.assets);
+            status.note_assets(self.assets());
             Arc::new(status)
         });
-        page::text(status.as_ref(), self.extra_fields.credentials_rejected, now_ns)
+        page::text(status.as_ref(), self.rejection, now_ns)
     }
 
     pub(crate) fn page(&self, now_ns: i64) -> String {
-        let rejection = self.extra_fields.credentials_rejected;
-        page::render_html(&self.document(), &self.text(now_ns), rejection, env!("CARGO_PKG_VERSION"))
+        page::render_html(&self.document(), &self.text(now_ns), self.rejection, env!("CARGO_PKG_VERSION"))
     }
 
     /// Returns this watcher's status in the form that is sent to reserve watchers, or `None` if it has no
     /// status.
     pub(crate) fn to_relay(&self, now_ns: i64) -> Option<RelayedStatus> {
-        let Ok(Value::Object(document)) = serde_json::to_value(self.own()) else { return None };
+        let Ok(Value::Object(document)) = serde_json::to_value(&self.status) else { return None };
         Some(RelayedStatus { document, text: self.text(now_ns) })
     }
 
@@ -139,11 +111,7 @@ impl StatusDocument {
                     u8::from(self.critical.contains(&(peer.group.clone(), peer.id.clone()))),
                 );
             }
-            prometheus::of_assets(
-                &mut page,
-                &self.extra_fields.assets,
-                seen.groups.iter().map(|group| &group.numbers),
-            );
+            prometheus::of_assets(&mut page, self.assets(), seen.groups.iter().map(|group| &group.numbers));
         }
         page.into_open_text()
     }

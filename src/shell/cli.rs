@@ -1,31 +1,23 @@
-//! The public flag types, the help texts and command line parsing. The commands are in [`super::commands`].
+//! The flags that several commands share, the help texts and command line parsing. The commands and their own
+//! flags are in [`super::commands`].
 
 pub(crate) mod brief;
 mod delivery;
-mod forward;
 pub(crate) mod help;
 mod limits;
-mod listen;
 pub(super) mod values;
 mod variables;
 
 pub use delivery::DeliveryFlags;
-pub use forward::ForwardFlags;
 pub use limits::LimitFlags;
-pub use listen::{LineFormat, ListenFlags, StateWord};
 
 use std::ffi::OsString;
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, FromArgMatches, ValueEnum};
 
 use crate::base::duration::parse_duration;
 use crate::base::rules::Basis;
-use crate::present::status::access;
-use crate::publish::system::SystemId;
-use crate::shell::http::HttpOptions;
 
 /// The version of this program, with the commit that it was built from, if that is known:
 /// `0.1.0 (0123456789)`.
@@ -57,6 +49,15 @@ pub struct OutputFlags {
     #[arg(global = true, long, env = "METAWATCH_LOG_FORMAT", help_heading = "Output", value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = LineFormat::Text, hide_env_values = true)]
     pub log_format: LineFormat,
+}
+
+/// The formats of lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum LineFormat {
+    /// One human-readable line each.
+    Text,
+    /// One JSON object per line.
+    Json,
 }
 
 /// When to use colours.
@@ -135,96 +136,6 @@ pub struct LifeFlags {
     pub prefix: String,
 }
 
-/// The flags of `metawatch run`.
-#[derive(Clone, Debug, Args)]
-pub struct RunFlags {
-    /// Poll interval; metawatch polls more often while it suspects a fault
-    #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
-    #[arg(default_value = "2s", value_parser = values::interval)]
-    pub interval: Duration,
-    /// File that keeps open incidents across restarts; `none` keeps them in memory only [default: a file
-    /// under $STATE_DIRECTORY, else $XDG_STATE_HOME, else ~/.local/state]
-    #[arg(long, env = "METAWATCH_STATE", hide_env_values = true, value_name = "FILE|none")]
-    pub state: Option<PathBuf>,
-    /// Name of the NATS system, shown in alerts. Use the same name for all its watchers
-    /// [default: a generated ID that the watchers share]
-    #[arg(long, env = "METAWATCH_SYSTEM", hide_env_values = true, value_name = "NAME")]
-    #[arg(value_parser = SystemId::parse)]
-    pub system: Option<SystemId>,
-    /// Append every poll to this file, as a recording for `metawatch replay`
-    #[arg(long, env = "METAWATCH_RECORD", hide_env_values = true, value_name = "FILE")]
-    pub record: Option<PathBuf>,
-    /// Serve a status page, /metrics, /healthz and /readyz on this port of localhost. To serve the metrics and
-    /// probes to other hosts, add an address, such as 0.0.0.0:7778
-    #[arg(long, env = "METAWATCH_LISTEN", hide_env_values = true, value_name = "[ADDRESS:]PORT")]
-    #[arg(help_heading = "Status page", value_parser = access::listen_address)]
-    pub listen: Option<SocketAddr>,
-    /// Serve the status page, with the stream names of all accounts, to every host that can reach the --listen
-    /// address, and let browsers open it under this host name or an IP address. Not needed for Prometheus
-    #[arg(long, env = "METAWATCH_LISTEN_HOST", hide_env_values = true, value_name = "NAME")]
-    #[arg(help_heading = "Status page", value_delimiter = ',', requires = "listen")]
-    #[arg(value_parser = access::host_name)]
-    pub listen_host: Vec<String>,
-    /// What counts as offline, and what else is watched.
-    #[command(flatten)]
-    pub rules: RuleFlags,
-    /// How alerts live.
-    #[command(flatten)]
-    pub life: LifeFlags,
-    /// Where alerts go.
-    #[command(flatten)]
-    pub delivery: DeliveryFlags,
-}
-
-impl RunFlags {
-    /// Returns where to serve the status page, if anywhere.
-    pub fn page(&self) -> Option<HttpOptions> {
-        self.listen.map(|listen| HttpOptions { listen, hosts: self.listen_host.clone() })
-    }
-}
-
-/// The flags of `metawatch doctor`: those of `run`, which it looks at in their place.
-#[derive(Clone, Debug, Args)]
-pub struct DoctorFlags {
-    /// How to print the findings
-    #[arg(long, env = "METAWATCH_DOCTOR_FORMAT", hide_env_values = true, value_name = "FORMAT")]
-    #[arg(value_enum, default_value_t = DoctorFormat::Text)]
-    pub format: DoctorFormat,
-    /// What `run` would do.
-    #[command(flatten)]
-    pub run: RunFlags,
-}
-
-/// The formats of what was found.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum DoctorFormat {
-    /// One line for each finding, as soon as it is known.
-    Text,
-    /// One JSON object, at the end.
-    Json,
-}
-
-/// The flags of `metawatch check`.
-#[derive(Clone, Debug, Args)]
-pub struct CheckFlags {
-    /// Check this file (- is stdin) instead of querying the servers: a recording, an audit archive, /jsz, or the
-    /// output of `nats server report jetstream` or `nats server request jetstream`
-    #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
-    pub from: Option<PathBuf>,
-    /// Output format [default: text on a terminal, else nagios]
-    #[arg(long, env = "METAWATCH_CHECK_FORMAT", hide_env_values = true, value_name = "FORMAT", value_enum)]
-    pub format: Option<CheckFormat>,
-    /// Write the result to this file instead of stdout, atomically
-    #[arg(long, env = "METAWATCH_OUTFILE", hide_env_values = true, value_name = "FILE")]
-    pub outfile: Option<PathBuf>,
-    /// What to show.
-    #[command(flatten)]
-    pub selection: SelectionFlags,
-    /// What counts as offline, and what else is watched.
-    #[command(flatten)]
-    pub rules: RuleFlags,
-}
-
 /// Which part of a large system is shown.
 #[derive(Clone, Debug, Args)]
 pub struct SelectionFlags {
@@ -234,82 +145,6 @@ pub struct SelectionFlags {
     /// Show only problems and unknown results
     #[arg(long)]
     pub problems: bool,
-}
-
-/// The formats of a verdict.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum CheckFormat {
-    /// One line with performance data, followed by details, for Nagios, Icinga and Sensu.
-    Nagios,
-    /// One JSON object.
-    Json,
-    /// For the textfile collector of the Prometheus node exporter.
-    Prometheus,
-    /// Human-readable text.
-    Text,
-}
-
-/// The flags of `metawatch view`.
-#[derive(Clone, Debug, Args)]
-pub struct ViewFlags {
-    /// Show this file (- is stdin) instead of querying the servers: a recording, an audit archive, /jsz, or the
-    /// output of `nats server report jetstream` or `nats server request jetstream`
-    #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
-    pub from: Option<PathBuf>,
-    /// Show the result of the first poll immediately, even if it is not final
-    #[arg(long, env = "METAWATCH_ONCE", hide_env_values = true)]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
-    pub once: bool,
-    /// Keep polling, and redraw the screen after each poll. If stdout is not a terminal, print a line for each
-    /// change
-    #[arg(long, short, env = "METAWATCH_WATCH", hide_env_values = true, conflicts_with_all = ["from", "once"])]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
-    pub watch: bool,
-    /// Poll interval for --watch; metawatch polls more often while it suspects a fault
-    #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
-    #[arg(default_value = "2s", value_parser = values::interval)]
-    pub interval: Duration,
-    /// How to print the view
-    #[arg(long, env = "METAWATCH_VIEW_FORMAT", hide_env_values = true, value_name = "FORMAT")]
-    #[arg(value_enum, default_value_t = ViewFormat::Table)]
-    pub format: ViewFormat,
-    /// What to show.
-    #[command(flatten)]
-    pub selection: SelectionFlags,
-    /// What counts as offline, and what else is watched.
-    #[command(flatten)]
-    pub rules: RuleFlags,
-}
-
-/// The formats of a view.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum ViewFormat {
-    /// A human-readable table.
-    Table,
-    /// One JSON object.
-    Json,
-}
-
-/// The flags of `metawatch replay`.
-#[derive(Clone, Debug, Args)]
-pub struct ReplayFlags {
-    /// A recording, or saved JSZ replies; - is stdin
-    #[arg(value_name = "FILE|-")]
-    pub file: PathBuf,
-    /// How to print events
-    #[arg(long, env = "METAWATCH_REPLAY_FORMAT", hide_env_values = true, value_name = "FORMAT")]
-    #[arg(value_enum, default_value_t = LineFormat::Json)]
-    pub format: LineFormat,
-    /// Poll interval [default: from the recording, else the median of its first polls]
-    #[arg(long, env = "METAWATCH_REPLAY_INTERVAL", hide_env_values = true, value_name = "DURATION")]
-    #[arg(value_parser = values::interval)]
-    pub interval: Option<Duration>,
-    /// What counts as offline, and what else is watched.
-    #[command(flatten)]
-    pub rules: RuleFlags,
-    /// How alerts live.
-    #[command(flatten)]
-    pub life: LifeFlags,
 }
 
 /// The commands that connect to no server. Their help does not show the connection flags.

@@ -1,17 +1,17 @@
 //! The subcommands, one per file. Each converts its flags into settings for the core, and prints the result.
 //!
-//! A subcommand is a variant of `Action`. Its arguments are a private struct in its file, which flattens the
-//! public flag types of [`cli`] together with newer flags. `--help`, the man page and the completions are
+//! A subcommand is a variant of `Action`. Its flags are one `Args` struct in its file, which flattens those
+//! that it shares with other commands (see [`cli`]). `--help`, the man page and the completions are
 //! generated from these structs. The short help for `-h` is in `cli::brief`.
 
-pub(crate) mod check;
+mod check;
 #[cfg(unix)]
 mod demo;
 mod docs;
-pub(crate) mod doctor;
+mod doctor;
 mod example;
 mod explain;
-pub(crate) mod forward;
+mod forward;
 mod health;
 mod history;
 mod impact;
@@ -22,11 +22,11 @@ mod ok_to_stop;
 mod panic;
 mod planned;
 mod record;
-pub(crate) mod replay;
-pub(crate) mod run;
+mod replay;
+mod run;
 mod runtime;
 mod settings;
-pub(crate) mod view;
+mod view;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -36,7 +36,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use crate::present::report::json;
 use crate::publish::event::AlertEvent;
 use crate::shell::cli::brief::with_brief_help;
-use crate::shell::cli::{self, ListenFlags, OutputFlags, Refused, RuleFlags, VERSION, help};
+use crate::shell::cli::{self, OutputFlags, Refused, RuleFlags, VERSION, help};
 use crate::shell::failure::Failure;
 use crate::shell::log_queue;
 use crate::shell::nats::config::{ConnectFlags, Env};
@@ -83,7 +83,7 @@ pub(crate) enum Action {
     Replay(replay::ReplayArgs),
     /// Print the alert events that a running metawatch publishes, one line each
     #[command(display_order = 10, after_help = help::LISTEN)]
-    Listen(ListenFlags),
+    Listen(listen::ListenArgs),
     /// Send alerts to Alertmanager, PagerDuty, Slack or webhooks
     #[command(display_order = 8, after_help = help::FORWARD)]
     Forward(Box<forward::ForwardArgs>),
@@ -135,17 +135,17 @@ impl Action {
     #[expect(clippy::wildcard_enum_match_arm, reason = "few commands judge")]
     fn rules(&mut self) -> Option<&mut RuleFlags> {
         match self {
-            Self::Run(args) => Some(&mut args.flags.rules),
-            Self::Check(args) => Some(&mut args.flags.rules),
-            Self::View(args) => Some(&mut args.flags.rules),
-            Self::Replay(args) => Some(&mut args.flags.rules),
+            Self::Run(args) => Some(&mut args.rules),
+            Self::Check(args) => Some(&mut args.rules),
+            Self::View(args) => Some(&mut args.rules),
+            Self::Replay(args) => Some(&mut args.rules),
             _ => None,
         }
     }
 
     /// Whether the command runs until it is stopped, and pages depend on it.
     fn is_service(&self) -> bool {
-        matches!(self, Self::Run(_)) || matches!(self, Self::Forward(args) if !args.flags.test)
+        matches!(self, Self::Run(_)) || matches!(self, Self::Forward(args) if !args.test)
     }
 
     fn failure_code(&self) -> u8 {
@@ -161,7 +161,7 @@ impl Action {
             Self::Check(args) => check::run(&args, invocation, out),
             Self::View(args) => view::run(&args, invocation, out).map(|()| 0),
             Self::Replay(args) => replay::run(&args, invocation, out).map(|()| 0),
-            Self::Listen(flags) => listen::run(&invocation.config()?, &flags, invocation.quiet, out),
+            Self::Listen(args) => listen::run(&invocation.config()?, &args, invocation.quiet, out),
             Self::Forward(args) => forward::run(*args, invocation, out),
             Self::Impact(args) => impact::run(&args, invocation, out),
             Self::OkToStop(args) => ok_to_stop::run(args, invocation, out),

@@ -44,7 +44,7 @@ use crate::shell::nats::poller::Poller;
 use crate::shell::nats::publish::{AlertConnection, Mode, Publisher, PublisherReport};
 use crate::shell::nats::service::{Request, Requests, Rounds, Service};
 use crate::shell::service_manager::{NotifyOptions, ServiceManager};
-use crate::watcher::daemon::{Config, Daemon, Effect, Level, Line, LinkNews, LossKind, Options, Wake};
+use crate::watcher::daemon::{Config, Daemon, Effect, Level, Line, LinkNews, LossKind, Wake};
 use aux_state_files::AuxStateFiles;
 use epochs::{EpochReport, EpochTask};
 use page::{LOOP_WAIT_MAX, StatusPage};
@@ -55,9 +55,9 @@ const CLOSE_MAX: Duration = Duration::from_millis(500);
 /// the task waits; the main loop never waits for a task.
 const REPORTS_MAX: usize = 1_024;
 
-/// The options of `metawatch run`.
+/// The configuration of `metawatch run`, which `doctor` examines.
 #[derive(Clone, Debug)]
-pub struct RunOptions {
+pub struct RunConfig {
     /// The checks, the alert settings, and the identity of this watcher.
     pub settings: Settings,
     /// The name of the watched system, if one is configured.
@@ -70,39 +70,35 @@ pub struct RunOptions {
     pub mode: Mode,
     /// The file that every epoch is recorded to.
     pub record: Option<PathBuf>,
+    /// How the recording is kept from filling the disk.
+    pub(crate) rotation: Rotation,
     /// The status page's listen address and allowed host names.
     pub page: Option<HttpOptions>,
     /// The service manager to notify of progress, if there is one.
     pub notify: Option<NotifyOptions>,
-}
-
-/// The full configuration of a watcher. New settings go here, because adding a field to the public
-/// [`RunOptions`] would be a breaking change.
-pub(crate) struct RunConfig {
-    pub(crate) options: RunOptions,
-    /// How the recording is kept from filling the disk.
-    pub(crate) rotation: Rotation,
     pub(crate) inventory: InventoryOptions,
+    /// How long an announced server shutdown stays a warning before it becomes critical.
     pub(crate) planned_grace: Option<Duration>,
+    /// The meta groups that are gone for good.
     pub(crate) retired: BTreeSet<Name>,
-    pub(crate) has_new_addresses: bool,
 }
 
 /// Runs a watcher until `shutdown` completes. Fails if a required resource, such as a file, is unusable at
 /// startup, or if an essential task exits early.
 ///
-/// If no server is reachable, keeps trying to connect indefinitely.
+/// If no server is reachable, keeps trying to connect indefinitely. `has_new_addresses` says that the watcher
+/// has none of the server addresses with which it last ran.
 pub(crate) async fn watch(
     config: &ConnectConfig,
     run: RunConfig,
+    has_new_addresses: bool,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     tokio::pin!(shutdown);
     let clock = Clock::new();
-    let RunOptions { settings, system, state, alerts, mode, record, page, notify } = run.options;
+    let RunConfig { settings, state, alerts, record, rotation, page, notify, .. } = run;
     let mut service_manager = ServiceManager::open(notify.as_ref());
     let mut page = StatusPage::start(page)?;
-    let RunConfig { rotation, planned_grace, retired, has_new_addresses, .. } = run;
     let interval = settings.rules.interval;
     let mut recorder = record.map(|path| Recorder::rotating(&path, interval, rotation)).transpose()?;
     let answers = recorder.as_mut().map(|recorder| recorder.reply_log(clock));
@@ -124,12 +120,22 @@ pub(crate) async fn watch(
     let rejection = connection.failover_handle().rejection();
     let poller = Poller::new(connection, config, clock, options).await;
     log_startup(&settings, &poller.collector.server_name());
-    let (shared, persistent) = (alerts.is_none(), writer.is_some());
+    let shared = alerts.is_none();
     let (prefix, instance) = (settings.prefix.clone(), settings.monitor.instance.clone());
     let (client, inbox_prefix) = (poller.collector.client().clone(), config.inbox_prefix.clone());
-    let (peer_limit, timeout) = (client.server_info().max_payload, config.timeout);
-    let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
-    let watcher = Config { options, planned_grace, inventory: run.inventory, retired, has_new_addresses };
+    let watcher = Config {
+        settings,
+        system: run.system,
+        mode: run.mode,
+        shared,
+        timeout: config.timeout,
+        persistent: writer.is_some(),
+        peer_limit: client.server_info().max_payload,
+        planned_grace: run.planned_grace,
+        inventory: run.inventory,
+        retired: run.retired,
+        has_new_addresses,
+    };
     let daemon = Daemon::start(watcher, held.flatten(), aux_states, clock.now());
     let alert_connection = connection_of(alerts, &client, interval, &poller);
     let (published, publications) = mpsc::channel(REPORTS_MAX);

@@ -27,7 +27,7 @@ use crate::observe::epoch::{Ended, Epoch, EpochInput};
 use crate::observe::view::ClusterView;
 use crate::pipeline::{Pipeline, Step};
 use crate::shell::clock::Clock;
-use crate::shell::daemon::RunOptions;
+use crate::shell::daemon::RunConfig;
 use crate::shell::failure::Failure;
 use crate::shell::nats::collect::PING_JSZ;
 use crate::shell::nats::config::ConnectConfig;
@@ -62,20 +62,20 @@ pub(crate) struct ExaminationResult {
 /// connection can't be established.
 pub(crate) async fn examine_users(
     config: &ConnectConfig,
-    options: &RunOptions,
+    watcher: &RunConfig,
     emit: &mut dyn FnMut(Item),
 ) -> Result<ExaminationResult, Failure> {
-    let nats = connect(&config.watching_every(options.settings.rules.interval), Retry::Once).await?;
-    let mut examination = Examination { options, config, emit, view: None, system_account: None };
+    let nats = connect(&config.watching_every(watcher.settings.rules.interval), Retry::Once).await?;
+    let mut examination = Examination { watcher, config, emit, view: None, system_account: None };
     examination.connected(Connection::Watching, config, &nats).await;
     let clock = Clock::new();
-    let prefix = &options.settings.prefix;
+    let prefix = &watcher.settings.prefix;
     let mut subscriptions = WatcherSubscriptions::listen(&nats.client, prefix).await;
     let mut watching = Probe::new(nats, clock).await;
     let info = user_info(&mut watching).await;
     let visibility = examination.watching(&mut watching, info.as_ref(), clock).await;
     let mut users = UserInfos::from_iter(info.clone().map(|info| (Connection::Watching, info)));
-    match &options.alerts {
+    match &watcher.alerts {
         // Alerts would use the polling connection, whose user has to be replaced anyway because it isn't in
         // the system account. Skip testing its alert permissions.
         None if visibility == Visibility::WrongAccount => {}
@@ -101,11 +101,11 @@ pub(crate) async fn examine_users(
     } else if let Some(item) = forwarders(&mut watching, info.as_ref(), prefix).await {
         (examination.emit)(item);
     }
-    (examination.emit)(state::item(&options.state).await);
+    (examination.emit)(state::item(&watcher.state).await);
     if visibility == Visibility::WrongAccount {
         return Ok(ExaminationResult { users, system: None });
     }
-    let timeout = (options.settings.rules.interval * 2 + HEARTBEAT_DELAY_MAX).clamp(LISTEN[0], LISTEN[1]);
+    let timeout = (watcher.settings.rules.interval * 2 + HEARTBEAT_DELAY_MAX).clamp(LISTEN[0], LISTEN[1]);
     tokio::time::sleep_until(clock.instant(Stamp::new(0, 0).plus(LISTEN_MIN))).await;
     subscriptions.receive_until(clock.instant(Stamp::new(0, 0).plus(timeout))).await;
     if let Some(unreachable) = examination
@@ -168,7 +168,7 @@ async fn forwarders(probe: &mut Probe, info: Option<&UserInfo>, prefix: &str) ->
 
 /// One run of `doctor`: the watcher configuration under test, and the callback for its findings.
 struct Examination<'a> {
-    options: &'a RunOptions,
+    watcher: &'a RunConfig,
     config: &'a ConnectConfig,
     emit: &'a mut dyn FnMut(Item),
     /// The merged view of the servers' replies; `None` if no server responded.
@@ -198,13 +198,13 @@ impl Examination<'_> {
 
     /// Checks the polling connection: its account, its permissions, and what the servers report.
     async fn watching(&mut self, probe: &mut Probe, info: Option<&UserInfo>, clock: Clock) -> Visibility {
-        let prefix = &self.options.settings.prefix;
+        let prefix = &self.watcher.settings.prefix;
         let server_id = probe.client().server_info().server_id;
         let rights = rights::of_watching(self.config.inbox(), prefix, &server_id);
         let by_subject = try_requests(probe, &rights, &server_id).await;
         let none = Responses::default();
         let jsz = by_subject.get(PING_JSZ).unwrap_or(&none);
-        let step = evaluate(self.options, jsz, clock);
+        let step = evaluate(self.watcher, jsz, clock);
         let to_one = by_subject.iter().filter(|(subject, _)| !subject.contains(".PING."));
         let facts = AccountFacts {
             name: info.map(|info| info.account.as_str()).filter(|name| !name.is_empty()),
@@ -269,9 +269,9 @@ impl Examination<'_> {
 
     /// Checks the connection for alerts: its permissions, and whether anyone receives the alerts.
     async fn alerts(&mut self, connection: Connection, probe: &mut Probe, info: Option<&UserInfo>) {
-        let prefix = self.options.settings.prefix.as_str();
-        let inbox = self.options.alerts.as_ref().unwrap_or(self.config).inbox();
-        let rights = rights::of_alerts(connection, inbox, prefix, self.options.mode == Mode::Core);
+        let prefix = self.watcher.settings.prefix.as_str();
+        let inbox = self.watcher.alerts.as_ref().unwrap_or(self.config).inbox();
+        let rights = rights::of_alerts(connection, inbox, prefix, self.watcher.mode == Mode::Core);
         let denied = self.try_subscriptions(probe, &rights).await;
         let sample = rights::sample_alert(prefix);
         let mut reach = Reach::Unknown("not tested");
@@ -295,7 +295,7 @@ impl Examination<'_> {
         }
         let account = info.map(|info| info.account.as_str()).filter(|account| !account.is_empty());
         (self.emit)(judge::arrival(&reach, prefix, account));
-        if self.options.mode == Mode::JetStream {
+        if self.watcher.mode == Mode::JetStream {
             let item = stream(connection, probe, prefix, &reach).await;
             (self.emit)(item);
         }
@@ -338,8 +338,8 @@ async fn try_requests<'a>(
 }
 
 /// Evaluates the replies of the servers as one epoch.
-fn evaluate(options: &RunOptions, responses: &Responses, clock: Clock) -> Step {
-    let mut pipeline = Pipeline::new(options.settings.clone());
+fn evaluate(watcher: &RunConfig, responses: &Responses, clock: Clock) -> Step {
+    let mut pipeline = Pipeline::new(watcher.settings.clone());
     let opened = responses.sent_at.unwrap_or_else(|| clock.now());
     let plan = pipeline.plan(1, opened, Duration::from_secs(5));
     let mut epoch = Epoch::open(plan, opened);

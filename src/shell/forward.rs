@@ -44,7 +44,7 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Where alerts are posted to, and how.
 #[derive(Clone, Debug)]
-pub struct ForwardOptions {
+pub struct ForwardConfig {
     /// The subject prefix under which the watchers publish alerts and heartbeats.
     pub prefix: String,
     /// Which alerts are forwarded.
@@ -61,11 +61,6 @@ pub struct ForwardOptions {
     pub tls_ca: Option<PathBuf>,
     /// Where undelivered alerts are saved; `None` for the default place.
     pub state: Option<StateLocation>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct ForwardConfig {
-    pub(crate) options: ForwardOptions,
     /// Slack incoming webhook URLs, or references to them such as `env://NAME`.
     pub(crate) slack: Vec<Secret>,
     /// PagerDuty routing keys, or references to them such as `env://NAME`.
@@ -88,11 +83,11 @@ pub(crate) async fn run(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     tokio::pin!(shutdown);
-    let (options, receivers) = (&config.options, receivers(config, env)?);
+    let receivers = receivers(config, env)?;
     let ping_service = PingService::from_config(config, env)?;
     let clock = Clock::new();
-    let usual = || saver::default_location(env, connection, &options.prefix, &names(&receivers));
-    let (saver, restored) = Saver::open(&options.state.clone().unwrap_or_else(usual))?;
+    let usual = || saver::default_location(env, connection, &config.prefix, &names(&receivers));
+    let (saver, restored) = Saver::open(&config.state.clone().unwrap_or_else(usual))?;
     let connection = &connection.with_state_file(saver.path.as_deref());
     let status = StatusLine::of(env);
     let mut forward = forwarder(&receivers, config, clock.now());
@@ -119,13 +114,13 @@ pub(crate) async fn run(
             driver.shut_down().await;
             return Ok(());
         }
-        link = connect_subscriber(connection, Retry::Forever, &options.prefix, show) => link?,
+        link = connect_subscriber(connection, Retry::Forever, &config.prefix, show) => link?,
         never = driver.run_while_connecting(status_updates) => match never {},
     };
-    let (alerts_on, _) = subscriptions::subjects(&options.prefix);
+    let (alerts_on, _) = subscriptions::subjects(&config.prefix);
     let server = link.client.server_info().server_name;
     link.spawn(warn_outside_system_account);
-    let mut subscriptions = Subscriptions::open(link, &options.prefix).await?;
+    let mut subscriptions = Subscriptions::open(link, &config.prefix).await?;
     for receiver in &driver.receivers {
         tracing::info!(subject = alerts_on, server, "forwarding to {}", receiver.name);
     }
@@ -206,7 +201,7 @@ fn names(receivers: &[HttpReceiver]) -> Vec<(ReceiverKind, String)> {
 }
 
 fn forwarder(receivers: &[HttpReceiver], config: &ForwardConfig, now: Stamp) -> Forward {
-    let mut forward = Forward::new(names(receivers), config.options.rules.clone(), now);
+    let mut forward = Forward::new(names(receivers), config.rules.clone(), now);
     forward.set_host(&super::host::HOST);
     if config.only_critical {
         forward.set_only_critical();

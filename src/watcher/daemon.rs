@@ -77,7 +77,7 @@ const LAST_EVENTS_MAX: Duration = Duration::from_secs(1);
 
 /// The settings of a daemon, fixed at its start.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct Config {
     /// The checks, the alert rules, and the identity of this watcher.
     pub settings: Settings,
     /// The ID of the monitored system, if it was configured.
@@ -93,13 +93,6 @@ pub struct Options {
     pub persistent: bool,
     /// The polling connection's `max_payload`, in bytes, which limits messages to other watchers.
     pub peer_limit: usize,
-}
-
-/// All settings of a daemon. Add new settings here, because a new field in [`Options`] would break the public
-/// API.
-#[derive(Clone, Debug)]
-pub(crate) struct Config {
-    pub(crate) options: Options,
     /// How long an announced server shutdown stays a warning before it becomes critical.
     pub(crate) planned_grace: Option<Duration>,
     pub(crate) inventory: InventoryOptions,
@@ -171,18 +164,17 @@ impl Daemon {
         aux_states: AuxStateContents,
         now: Stamp,
     ) -> Self {
-        let Config { options, planned_grace, inventory, retired, has_new_addresses } = config;
-        let Options { settings, system, mode, shared, timeout, persistent, peer_limit } = options;
+        let Config { settings, system, mode, shared, timeout, persistent, peer_limit, .. } = config;
         let Monitor { name, instance, .. } = settings.monitor.clone();
         let me = WatcherIdentity::new(instance, name, now.wall_ns());
         let known = restored.clone().unwrap_or_default();
         let coordinator = Coordinator::new(me, settings.rules.interval, &settings.prefix, known, now);
         let dispatcher = Dispatcher::new(mode, shared, &settings.prefix);
         let mut pipeline = Pipeline::new(settings);
-        pipeline.planned_grace = planned_grace;
-        pipeline.keeper().options = inventory;
-        pipeline.history().retire(retired, now);
-        if has_new_addresses {
+        pipeline.planned_grace = config.planned_grace;
+        pipeline.keeper().options = config.inventory;
+        pipeline.history().retire(config.retired, now);
+        if config.has_new_addresses {
             pipeline.history().expect_replacement();
         }
         let mut daemon = Self {

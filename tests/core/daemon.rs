@@ -15,8 +15,8 @@ use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::StateVersion;
 use crate::publish::system::SystemId;
 use crate::watcher::daemon::{
-    AlertLink, AuxStateContents, Config, Daemon, DeliveryReport, Effect, EpochEnd, Level, Line, Mode,
-    Options, Order, Published, Wake,
+    AlertLink, AuxStateContents, Config, Daemon, DeliveryReport, Effect, EpochEnd, Level, Line, Mode, Order,
+    Published, Wake,
 };
 use crate::watcher::election::{Chunk, MESSAGE_VERSION, PeerMessage, Role};
 
@@ -57,12 +57,13 @@ fn stamp(millis: i64) -> Stamp {
     Stamp::new(millis * 1_000_000, (START + millis) * 1_000_000)
 }
 
-fn options(instance: &str, system: Option<SystemId>) -> Options {
+/// Configures a watcher that keeps no inventory of streams.
+fn config(instance: &str, system: Option<SystemId>) -> Config {
     let rules = Rules { interval: Duration::from_secs(1), ..Rules::default() };
     let monitor = Monitor { name: "w".into(), version: "0".into(), instance: instance.into() };
     let settings = Settings { rules, life: AlertRules::default(), monitor, prefix: PREFIX.into() };
     let timeout = Duration::from_secs(5);
-    Options {
+    Config {
         settings,
         system,
         mode: Mode::Core,
@@ -70,14 +71,15 @@ fn options(instance: &str, system: Option<SystemId>) -> Options {
         timeout,
         persistent: true,
         peer_limit: 1 << 20,
+        planned_grace: None,
+        inventory: InventoryOptions { every: None, ..InventoryOptions::default() },
+        retired: [].into(),
+        has_new_addresses: false,
     }
 }
 
-/// Starts a watcher that has no saved state and keeps no inventory of streams.
-fn start(options: Options, now: Stamp) -> Daemon {
-    let inventory = InventoryOptions { every: None, ..InventoryOptions::default() };
-    let config =
-        Config { options, planned_grace: None, inventory, retired: [].into(), has_new_addresses: false };
+/// Starts a watcher that has no saved state.
+fn start(config: Config, now: Stamp) -> Daemon {
     Daemon::start(config, None, AuxStateContents::new(), now)
 }
 
@@ -116,7 +118,7 @@ impl Harness {
     /// Returns a watcher that has no connection for alerts yet.
     fn without_alert_connection(peers: usize) -> Self {
         Self {
-            daemon: start(options("i", None), stamp(0)),
+            daemon: start(config("i", None), stamp(0)),
             wake_at: stamp(0),
             now: 0,
             list: (2..=peers).map(|number| (format!("s{number}"), false)).collect(),
@@ -325,7 +327,7 @@ fn hung_disk_delays_only_first_alert() {
 #[test]
 fn alerts_are_delivered_when_lease_expires_between_polls() {
     let mut harness = Harness::without_alert_connection(3);
-    harness.daemon = start(Options { shared: true, ..options("i", None) }, stamp(0));
+    harness.daemon = start(Config { shared: true, ..config("i", None) }, stamp(0));
     let link = AlertLink { generation: 1, up: true, max_payload: 1 << 20 };
     harness.wake(Wake::Delivery(DeliveryReport::Link(link)));
     harness.pass(3_000);
@@ -499,7 +501,7 @@ fn system_name_mismatch_logged_once() {
     let other = Harness::new(3).last_message.expect("a message");
     assert_eq!((other.v, other.role), (MESSAGE_VERSION, Role::Active));
     let own = SystemId::parse("ours").expect("an id");
-    let mut daemon = start(options("another", Some(own)), stamp(3_000));
+    let mut daemon = start(config("another", Some(own)), stamp(3_000));
     let mut receive = |revision: u64, system: &str| {
         let version = StateVersion { term: 1, revision, writer: other.instance.clone() };
         let text = format!(

@@ -24,9 +24,7 @@ use crate::publish::event::{AlertEvent, Heartbeat, Monitor, Outgoing, PREFIX};
 use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::support::Random;
-use crate::watcher::daemon::{
-    AuxState, Config, Daemon, Effect, EpochEnd, Level, LinkNews, Mode, Options, Wake,
-};
+use crate::watcher::daemon::{AuxState, Config, Daemon, Effect, EpochEnd, Level, LinkNews, Mode, Wake};
 use crate::watcher::election::PeerMessage;
 
 const START: i64 = 1_795_380_222_000;
@@ -41,24 +39,12 @@ fn stamp(millis: i64) -> Stamp {
     Stamp::new(millis * 1_000_000, (START + millis) * 1_000_000)
 }
 
-/// Starts a watcher with empty auxiliary state files and no stream inventory. The `sidecars` simulation tests
-/// both features.
-fn start(options: &Options, saved: Option<ReplicatedState>, now: i64) -> Daemon {
-    let inventory = InventoryOptions { every: None, names: true };
+/// Starts a watcher with empty auxiliary state files. The `sidecars` simulation tests those, and the stream
+/// inventory, which is off here.
+fn start(config: &Config, saved: Option<ReplicatedState>, now: i64) -> Daemon {
     let files =
-        AuxState::ALL.into_iter().filter(|_| options.persistent).map(|aux_state| (aux_state, None)).collect();
-    Daemon::start(
-        Config {
-            options: options.clone(),
-            planned_grace: None,
-            inventory,
-            retired: [].into(),
-            has_new_addresses: false,
-        },
-        saved,
-        files,
-        stamp(now),
-    )
+        AuxState::ALL.into_iter().filter(|_| config.persistent).map(|aux_state| (aux_state, None)).collect();
+    Daemon::start(config.clone(), saved, files, stamp(now))
 }
 
 struct OpenEpoch {
@@ -74,7 +60,7 @@ struct Schedule {
     digest: Digest,
     random: Random,
     daemon: Daemon,
-    options: Options,
+    config: Config,
     /// Whether the watcher is killed and restarted at random. If so, its disk never fails, so the test can
     /// require every published event to have been saved first.
     gets_killed: bool,
@@ -122,14 +108,25 @@ impl Schedule {
         let timeout = Duration::from_secs(2);
         let gets_killed = random.one_in(3);
         let persistent = gets_killed || !random.one_in(4);
-        let options =
-            Options { settings, system: None, mode, shared, timeout, persistent, peer_limit: 1 << 20 };
+        let config = Config {
+            settings,
+            system: None,
+            mode,
+            shared,
+            timeout,
+            persistent,
+            peer_limit: 1 << 20,
+            planned_grace: None,
+            inventory: InventoryOptions { every: None, names: true },
+            retired: [].into(),
+            has_new_addresses: false,
+        };
         Self {
             seed,
             digest: Digest::new("schedules", seed),
             random,
-            daemon: start(&options, None, 0),
-            options,
+            daemon: start(&config, None, 0),
+            config,
             gets_killed,
             now: 0,
             queue: BTreeMap::new(),
@@ -245,9 +242,9 @@ impl Schedule {
     }
 
     fn end_epoch(&mut self, OpenEpoch { opened, connection, plan, .. }: OpenEpoch) {
-        let connected = !self.options.shared || (connection == (self.generation, self.up) && self.up);
+        let connected = !self.config.shared || (connection == (self.generation, self.up) && self.up);
         let gathered = self.gather(opened, plan, connected);
-        if self.options.shared && connected {
+        if self.config.shared && connected {
             self.flush_to_server();
         }
         let generation = self.generation;
@@ -297,7 +294,7 @@ impl Schedule {
             4 if !self.gets_killed => self.hangs_until = self.now + self.within(6_000),
             5 if self.up => self.disconnect(),
             5..8 if !self.up => self.connect(),
-            8 => self.refused = self.up && !self.options.shared,
+            8 => self.refused = self.up && !self.config.shared,
             9 => (0..100).for_each(|_| self.later(0, Wake::CheckWanted)),
             10 => self.flood(),
             11 => (0..20).for_each(|_| self.later(0, Wake::Urgent)),
@@ -331,7 +328,7 @@ impl Schedule {
         self.in_flight.clear();
         self.news.clear();
         (self.open_epoch, self.last_peer_message, self.opened) = (None, None, self.now);
-        self.daemon = start(&self.options, Some(saved), self.now);
+        self.daemon = start(&self.config, Some(saved), self.now);
         self.connect();
         self.restarts += 1;
         self.dropped_before += dropped;
@@ -433,7 +430,7 @@ impl Schedule {
             *last = event.seq;
         }
         let mut known = BTreeMap::<&str, u64>::new();
-        for Outgoing { event, .. } in self.arrived.iter().filter(|_| self.options.mode == Mode::Core) {
+        for Outgoing { event, .. } in self.arrived.iter().filter(|_| self.config.mode == Mode::Core) {
             let last = known.entry(&event.incident).or_default();
             assert!(event.seq <= *last + 1, "schedule {}: {} comes too early", self.seed, event.id);
             *last = event.seq.max(*last);

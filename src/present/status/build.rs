@@ -148,6 +148,10 @@ impl SystemStatus {
                 totals: *totals,
                 publishing,
             },
+            assets: None,
+            history: None,
+            watchers: None,
+            credentials_rejected: None,
         };
         status.summary = summary(assessment, &status);
         let omitted = [

@@ -153,7 +153,7 @@ mod tests {
     fn assert_chosen(words: &str, expected: Option<&[&str]>) {
         let cli = parsed(&format!("check {words}")).expect("a command");
         let Some(Action::Check(args)) = cli.action else { panic!("no check") };
-        let codes = args.flags.rules.limits.checks().map(|codes| codes.into_iter().collect::<Vec<_>>());
+        let codes = args.rules.limits.checks().map(|codes| codes.into_iter().collect::<Vec<_>>());
         assert_eq!(codes.as_deref(), expected, "{words}");
     }
 

@@ -1,7 +1,9 @@
 //! `metawatch check`.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::{Args, ValueEnum};
 use futures_util::future::OptionFuture;
 use tokio::time::timeout;
 
@@ -18,30 +20,55 @@ use crate::present::assets::AssetOverview;
 use crate::present::report::style::folded;
 use crate::present::report::{CheckReport, Report, Status, json, nagios, prometheus, selection, text};
 use crate::present::text::names;
-use crate::shell::cli::{CheckFlags, CheckFormat, UNKNOWN, values};
+use crate::shell::cli::{RuleFlags, SelectionFlags, UNKNOWN, values};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
 use crate::shell::nats::ask_watcher::{NoResponse, report_for};
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::terminal::report::{self, Out};
 
-#[derive(Debug, clap::Args)]
+/// The flags of `metawatch check`.
+#[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
+    /// Check this file (- is stdin) instead of querying the servers: a recording, an audit archive, /jsz, or the
+    /// output of `nats server report jetstream` or `nats server request jetstream`
+    #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
+    from: Option<PathBuf>,
+    /// Output format [default: text on a terminal, else nagios]
+    #[arg(long, env = "METAWATCH_CHECK_FORMAT", hide_env_values = true, value_name = "FORMAT", value_enum)]
+    format: Option<CheckFormat>,
+    /// Write the result to this file instead of stdout, atomically
+    #[arg(long, env = "METAWATCH_OUTFILE", hide_env_values = true, value_name = "FILE")]
+    outfile: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) flags: CheckFlags,
+    selection: SelectionFlags,
+    #[command(flatten)]
+    pub(crate) rules: RuleFlags,
     /// Stop after this time and report the result so far (no limit by default). For Nagios, use 9s
     #[arg(long, env = "METAWATCH_DEADLINE", hide_env_values = true, value_name = "DURATION")]
     #[arg(value_parser = values::interval, conflicts_with = "from")]
-    pub(crate) deadline: Option<Duration>,
+    deadline: Option<Duration>,
     #[command(flatten)]
-    pub(crate) assets: AssetFlags,
+    assets: AssetFlags,
+}
+
+/// The formats of a verdict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum CheckFormat {
+    /// One line with performance data, followed by details, for Nagios, Icinga and Sensu.
+    Nagios,
+    /// One JSON object.
+    Json,
+    /// For the textfile collector of the Prometheus node exporter.
+    Prometheus,
+    /// Human-readable text.
+    Text,
 }
 
 pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let flags = &args.flags;
     let usual =
-        if out.is_terminal() && flags.outfile.is_none() { CheckFormat::Text } else { CheckFormat::Nagios };
-    let format = flags.format.unwrap_or(usual);
+        if out.is_terminal() && args.outfile.is_none() { CheckFormat::Text } else { CheckFormat::Nagios };
+    let format = args.format.unwrap_or(usual);
     let screen = out.is_terminal().then(|| out.columns());
     let (report, assets, names, failure) = match check_report(args, format, invocation, screen) {
         Ok((report, assets, names)) => (report, assets, names, None),
@@ -54,25 +81,25 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
     };
     // Ignore `--problems` for Prometheus output, because the series of healthy peers must not disappear
     // between scrapes.
-    let whole = !flags.selection.problems || format == CheckFormat::Prometheus;
+    let whole = !args.selection.problems || format == CheckFormat::Prometheus;
     let report = if whole { report } else { report.only_problems() };
     let (result, style) = (Report { check: &report, assets: &assets }, out.style());
     let text = match format {
         CheckFormat::Nagios => nagios::render(result),
         CheckFormat::Json => json::document(&result, out.is_terminal())?,
         CheckFormat::Prometheus => prometheus::render(result),
-        CheckFormat::Text if out.is_terminal() && flags.outfile.is_none() => {
+        CheckFormat::Text if out.is_terminal() && args.outfile.is_none() => {
             folded(&text::render_with_names(result, style, &names), out.columns())
         }
         CheckFormat::Text => text::render(result, style),
     };
-    match &flags.outfile {
+    match &args.outfile {
         Some(path) => report::write_file(path, &text)?,
         None => out.write(&text)?,
     }
     match failure {
         // The report on the terminal already includes the error, so print only the hint.
-        Some(failure) if format == CheckFormat::Text && out.is_terminal() && flags.outfile.is_none() => {
+        Some(failure) if format == CheckFormat::Text && out.is_terminal() && args.outfile.is_none() => {
             out.flush()?;
             report::hint(&failure);
             Ok(UNKNOWN)
@@ -94,11 +121,11 @@ fn check_report(
     screen: Option<usize>,
 ) -> Result<(CheckReport, AssetOverview, ShortNames), Failure> {
     let only_problems = matches!(format, CheckFormat::Nagios | CheckFormat::Text);
-    let (clock, flags, deadline) = (Clock::new(), &args.flags, args.deadline);
+    let (clock, deadline) = (Clock::new(), args.deadline);
     let (began, depth) = (clock.now(), PollDepth::Verdict(deadline));
     let left = || deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
-    let groups = &flags.selection.groups;
-    let is_about_assets = args.assets.wanted().is_some() && ASSETS_BROKEN.is_chosen(&rules(&flags.rules));
+    let groups = &args.selection.groups;
+    let is_about_assets = args.assets.wanted().is_some() && ASSETS_BROKEN.is_chosen(&rules(&args.rules));
     let (mut watcher_reply, mut health) = (Ok(Default::default()), HealthChecks::default());
     let query = async |handle: &FailoverHandle, step: &Step| {
         let alerts =
@@ -108,18 +135,12 @@ fn check_report(
         let (alerts, checks) = tokio::join!(alerts, checks);
         (watcher_reply, health) = (alerts.unwrap_or(Err(NoResponse::TimedOut)), checks.unwrap_or_default());
     };
-    let (mut observation, connection) = observe_and_then(
-        flags.from.as_deref(),
-        &flags.rules,
-        invocation,
-        depth,
-        args.assets.prefix(),
-        query,
-    )?;
+    let (mut observation, connection) =
+        observe_and_then(args.from.as_deref(), &args.rules, invocation, depth, args.assets.prefix(), query)?;
     selection::select_known_groups(&mut observation.step, groups, watcher_reply.as_ref().ok())?;
     let group_names = watcher_reply.as_ref().map(|report| report.names.clone()).unwrap_or_default();
     let is_vouched_for = watcher_reply.as_ref().is_ok_and(|it| it.vouches_for(&observation.step.view));
-    let alerts = adopt_causes(&mut observation.step, watcher_reply, groups, &rules(&flags.rules));
+    let alerts = adopt_causes(&mut observation.step, watcher_reply, groups, &rules(&args.rules));
     let is_ok = Assessment::new(&observation.step, &observation.alerts).status == Status::Ok
         && !alerts.iter().any(OpenAlert::is_critical);
     let may_be_broken =
@@ -141,7 +162,7 @@ fn check_report(
     let build = if only_problems { CheckReport::brief } else { CheckReport::full };
     let assessment = assessment.with_assets(&assets);
     let report =
-        build(&assessment, observation.epochs.into()).with_alerts(&alerts, &assessment, &rules(&flags.rules));
+        build(&assessment, observation.epochs.into()).with_alerts(&alerts, &assessment, &rules(&args.rules));
     let report = with_connection(report, connection.as_ref(), &args.assets);
     let names = names::of_view(&observation.step.view, screen);
     // Skip the destructors. The process is about to exit, and the OS frees the memory faster.

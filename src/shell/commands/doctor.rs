@@ -1,14 +1,15 @@
 //! `metawatch doctor`: checks a watcher's setup, and prints the results and suggested fixes.
 
+use clap::{Args, ValueEnum};
+
 use super::invocation::Invocation;
-use super::run::{WatcherFlags, run_options};
+use super::run::RunArgs;
 use super::runtime::{block_on, stop_signal};
 use crate::doctor::permission_fix::PermissionFix;
 use crate::doctor::text::{self, Users};
 use crate::doctor::{Connection, DoctorReport, Item, Outcome, rights};
 use crate::present::report::json;
-use crate::shell::cli::{DoctorFlags, DoctorFormat};
-use crate::shell::daemon::RunOptions;
+use crate::shell::daemon::RunConfig;
 use crate::shell::doctor;
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
@@ -16,23 +17,35 @@ use crate::shell::nats::connect;
 use crate::shell::nats::publish::Mode;
 use crate::shell::terminal::report::Out;
 
-#[derive(Debug, clap::Args)]
+/// The flags of `metawatch doctor`: those of `run`, which it looks at in their place.
+#[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
+    /// How to print the findings
+    #[arg(long, env = "METAWATCH_DOCTOR_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(value_enum, default_value_t = DoctorFormat::Text)]
+    format: DoctorFormat,
     #[command(flatten)]
-    pub(crate) flags: DoctorFlags,
-    #[command(flatten)]
-    pub(crate) watcher: WatcherFlags,
+    run: RunArgs,
     /// Also publish a critical alert that is marked as a test, and resolve it 5 s later
     #[arg(long)]
-    pub(crate) test_alert: bool,
+    test_alert: bool,
+}
+
+/// The formats of what was found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum DoctorFormat {
+    /// One line for each finding, as soon as it is known.
+    Text,
+    /// One JSON object, at the end.
+    Json,
 }
 
 /// Runs the checks. Text output prints each result as soon as it is known, and JSON prints all results at the
 /// end.
 pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let flags = &args.flags;
-    let (config, options) = run_options(&flags.run, invocation)?;
-    let (style, format) = (out.style(), flags.format);
+    let config = invocation.config()?;
+    let watcher = args.run.config(&config, invocation.env)?;
+    let (style, format) = (out.style(), args.format);
     let mut items = Vec::new();
     let mut write_error = None;
     let mut emit = |item: Item| {
@@ -42,13 +55,13 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
         items.push(item);
     };
     // If the connection fails, that failure is the only result.
-    let examined = block_on(doctor::examine_users(&config, &options, &mut emit));
+    let examined = block_on(doctor::examine_users(&config, &watcher, &mut emit));
     if let Err(failure) = &examined {
         emit(Item::new("connection", Outcome::Failed, failure.to_string()).next(failure.hint()));
     }
     if let (true, Ok(examined)) = (args.test_alert, &examined) {
-        let system = examined.system.clone().or_else(|| options.system.as_ref().map(ToString::to_string));
-        let sent = block_on(doctor::test_alert::send(&config, &options, system, stop_signal(), &mut emit));
+        let system = examined.system.clone().or_else(|| watcher.system.as_ref().map(ToString::to_string));
+        let sent = block_on(doctor::test_alert::send(&config, &watcher, system, stop_signal(), &mut emit));
         if let Err(failure) = sent {
             emit(Item::new("test", Outcome::Failed, format!("not sent: {failure}")).next(failure.hint()));
         }
@@ -60,7 +73,7 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
     let end = match format {
         DoctorFormat::Text => {
             text::granted(&report, style)
-                + &permission_fixes(&report, &config, &options, &examined.unwrap_or_default().users)?
+                + &permission_fixes(&report, &config, &watcher, &examined.unwrap_or_default().users)?
                 + &text::end(&report, style)
         }
         DoctorFormat::Json => json::document(&report, out.is_terminal())?,
@@ -73,16 +86,16 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
 fn permission_fixes(
     report: &DoctorReport,
     config: &ConnectConfig,
-    options: &RunOptions,
+    watcher: &RunConfig,
     infos: &doctor::UserInfos,
 ) -> Result<String, Failure> {
-    let prefix = options.settings.prefix.as_str();
+    let prefix = watcher.settings.prefix.as_str();
     let publishing = |connection, config: &ConnectConfig| {
-        rights::of_alerts(connection, config.inbox(), prefix, options.mode == Mode::Core)
+        rights::of_alerts(connection, config.inbox(), prefix, watcher.mode == Mode::Core)
     };
     let mut watching = rights::of_watching(config.inbox(), prefix, "*");
     let mut users = Vec::new();
-    match &options.alerts {
+    match &watcher.alerts {
         None => watching.extend(publishing(Connection::Watching, config)),
         Some(own) => users.push((Connection::Alerts, own, publishing(Connection::Alerts, own))),
     }

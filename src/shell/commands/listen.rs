@@ -1,21 +1,78 @@
 //! `metawatch listen`.
 
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
 use tokio::sync::Notify;
 
 use super::runtime::{block_on, stop_signal};
+use crate::decide::alert::State;
 use crate::present::report::{json, lines};
 use crate::publish::event::heartbeat::ListDetails;
-use crate::shell::cli::{LineFormat, ListenFlags};
+use crate::shell::cli::{LineFormat, values};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::listen::{self, ListenEnd, ListenEvent, ListenOptions};
 use crate::shell::terminal::report::{self, Out};
 
+/// The flags of `metawatch listen`.
+#[derive(Debug, Args)]
+pub(crate) struct ListenArgs {
+    /// How to print events
+    #[arg(long, env = "METAWATCH_LISTEN_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(value_enum, default_value_t = LineFormat::Text)]
+    format: LineFormat,
+    /// Print heartbeats as well
+    #[arg(long, env = "METAWATCH_HEARTBEATS", hide_env_values = true)]
+    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    heartbeats: bool,
+    /// Stop after this many alerts
+    #[arg(long, env = "METAWATCH_COUNT", hide_env_values = true, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+    /// Stop after one alert: the same as --count 1
+    #[arg(long, env = "METAWATCH_ONCE", hide_env_values = true, conflicts_with = "count")]
+    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    once: bool,
+    /// Print and count only alerts with this state
+    #[arg(long, env = "METAWATCH_LISTEN_STATE", hide_env_values = true, value_name = "STATE", value_enum)]
+    state: Option<StateWord>,
+    /// Stop after this time; the exit code is 1 if no alert arrived, or fewer than --count
+    #[arg(long = "for", env = "METAWATCH_LISTEN_FOR", hide_env_values = true, value_name = "DURATION")]
+    #[arg(value_parser = values::positive)]
+    within: Option<Duration>,
+    /// Subject prefix for alerts and heartbeats
+    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
+    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    prefix: String,
+}
+
+/// Where an alert stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum StateWord {
+    /// There is evidence of a fault, but it is not confirmed yet.
+    Suspected,
+    /// The fault is confirmed.
+    Firing,
+    /// The fault is over.
+    Resolved,
+}
+
+impl From<StateWord> for State {
+    fn from(word: StateWord) -> Self {
+        match word {
+            StateWord::Suspected => Self::Suspected,
+            StateWord::Firing => Self::Firing,
+            StateWord::Resolved => Self::Resolved,
+        }
+    }
+}
+
 /// Prints the events that watchers publish, and returns the exit code. Stops on SIGINT or SIGTERM, at the
 /// `--count` or `--for` limit, or when stdout is closed.
 pub(super) fn run(
     config: &ConnectConfig,
-    flags: &ListenFlags,
+    args: &ListenArgs,
     quiet: bool,
     out: &mut Out,
 ) -> Result<u8, Failure> {
@@ -32,16 +89,16 @@ pub(super) fn run(
         if is_informational && quiet {
             return;
         }
-        if let Err(failure) = print(reported, details, flags, out) {
+        if let Err(failure) = print(reported, details, args, out) {
             write_error = Some(failure);
         }
         if write_error.is_some() || out.is_closed() {
             over.notify_one();
         }
     };
-    let count = if flags.once { Some(1) } else { flags.count };
-    let options = ListenOptions { count, state: flags.state.map(Into::into), within: flags.within };
-    let end = block_on(listen::listen_with_details(config, &flags.prefix, options, shutdown, &mut on_event))?;
+    let count = if args.once { Some(1) } else { args.count };
+    let options = ListenOptions { count, state: args.state.map(Into::into), within: args.within };
+    let end = block_on(listen::listen_with_details(config, &args.prefix, options, shutdown, &mut on_event))?;
     if let Some(failure) = write_error {
         return Err(failure);
     }
@@ -57,10 +114,10 @@ pub(super) fn run(
 fn print(
     reported: ListenEvent<'_>,
     details: &ListDetails,
-    flags: &ListenFlags,
+    args: &ListenArgs,
     out: &mut Out,
 ) -> Result<(), Failure> {
-    let text = match (reported, flags.format) {
+    let text = match (reported, args.format) {
         (ListenEvent::Alert { subject, raw, event }, LineFormat::Json) => {
             lines::heard_as_json(subject, raw, &event)?
         }
@@ -75,12 +132,12 @@ fn print(
             report::note(&format!("listening on {subject} at {server}"));
             return Ok(());
         }
-        (ListenEvent::First(_), _) if flags.heartbeats => return Ok(()),
+        (ListenEvent::First(_), _) if args.heartbeats => return Ok(()),
         (ListenEvent::First(heartbeat), _) => {
             report::note(&lines::watched_by(heartbeat));
             return Ok(());
         }
-        (ListenEvent::Heartbeat(_), _) if !flags.heartbeats => return Ok(()),
+        (ListenEvent::Heartbeat(_), _) if !args.heartbeats => return Ok(()),
         (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => {
             json::document(&details.document(&heartbeat)?, false)?
         }

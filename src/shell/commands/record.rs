@@ -10,24 +10,12 @@ use crate::shell::files::record::Rotation;
 /// poll.
 const BYTES_MIN: f64 = 20_000.0;
 
-#[derive(Debug, Default, clap::Args)]
-pub(super) struct RecordFlags {
-    /// Disk space limit for --record, such as 500MB. At half of this size, FILE is rotated to FILE.1
-    #[arg(long, value_name = "SIZE", value_parser = size, requires = "record")]
-    #[arg(env = "METAWATCH_RECORD_MAX_SIZE", hide_env_values = true)]
-    record_max_size: Option<u64>,
-}
-
-impl RecordFlags {
-    /// Returns the rotation settings, and installs the SIGHUP handler. Must be called within a tokio runtime.
-    pub(super) fn rotation(&self, records: bool) -> Rotation {
-        let rotation = Rotation { max_bytes: self.record_max_size, ..Rotation::default() };
-        // Leave SIGHUP unhandled if the watcher runs in a terminal and isn't recording, so that closing the
-        // terminal still stops the process.
-        if records || !std::io::IsTerminal::is_terminal(&std::io::stderr()) {
-            set_on_hangup(rotation.reopen.clone());
-        }
-        rotation
+/// Installs the SIGHUP handler, which has the recording reopened. Must be called within a tokio runtime.
+pub(super) fn reopen_on_hangup(rotation: &Rotation, is_recording: bool) {
+    // Leave SIGHUP unhandled if the watcher runs in a terminal and isn't recording, so that closing the
+    // terminal still stops the process.
+    if is_recording || !std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+        set_on_hangup(rotation.reopen.clone());
     }
 }
 
@@ -45,7 +33,7 @@ fn set_on_hangup(flag: Arc<AtomicBool>) {
     drop(set);
 }
 
-fn size(text: &str) -> Result<u64, &'static str> {
+pub(super) fn size(text: &str) -> Result<u64, &'static str> {
     const FORM: &str = "expected a size like 500MB or 2GiB";
     let text = text.to_ascii_lowercase();
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));

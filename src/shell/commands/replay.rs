@@ -1,38 +1,52 @@
 //! `metawatch replay`.
 
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
 use super::invocation::Invocation;
 use super::planned::PlannedFlags;
 use super::settings::{life, monitor, rules};
 use crate::pipeline::Settings;
 use crate::present::report::lines;
 use crate::publish::event::Outgoing;
-use crate::shell::cli::{LineFormat, ReplayFlags};
+use crate::shell::cli::{LifeFlags, LineFormat, RuleFlags, values};
 use crate::shell::failure::Failure;
-use crate::shell::files::replay::{ReplayConfig, ReplaySink};
+use crate::shell::files::replay::{ReplaySink, replay};
 use crate::shell::terminal::report::{self, Out};
 
-#[derive(Debug, clap::Args)]
+/// The flags of `metawatch replay`.
+#[derive(Debug, Args)]
 pub(crate) struct ReplayArgs {
+    /// A recording, or saved JSZ replies; - is stdin
+    #[arg(value_name = "FILE|-")]
+    file: PathBuf,
+    /// How to print events
+    #[arg(long, env = "METAWATCH_REPLAY_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(value_enum, default_value_t = LineFormat::Json)]
+    format: LineFormat,
+    /// Poll interval [default: from the recording, else the median of its first polls]
+    #[arg(long, env = "METAWATCH_REPLAY_INTERVAL", hide_env_values = true, value_name = "DURATION")]
+    #[arg(value_parser = values::interval)]
+    interval: Option<Duration>,
     #[command(flatten)]
-    pub(crate) flags: ReplayFlags,
+    pub(crate) rules: RuleFlags,
     #[command(flatten)]
-    pub(crate) planned: PlannedFlags,
+    life: LifeFlags,
+    #[command(flatten)]
+    planned: PlannedFlags,
 }
 
-pub(super) fn run(
-    ReplayArgs { flags, planned }: &ReplayArgs,
-    invocation: &Invocation<'_>,
-    out: &mut Out,
-) -> Result<(), Failure> {
+pub(super) fn run(args: &ReplayArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<(), Failure> {
     let settings = Settings {
-        rules: rules(&flags.rules),
-        life: life(&flags.life),
+        rules: rules(&args.rules),
+        life: life(&args.life),
         monitor: monitor(invocation.name(), "replay"),
-        prefix: flags.life.prefix.clone(),
+        prefix: args.life.prefix.clone(),
     };
-    let mut printer = Printer { out, format: flags.format };
-    let config = ReplayConfig { settings, interval: flags.interval, planned_grace: planned.grace() };
-    let done = config.replay(&flags.file, &mut printer)?;
+    let mut printer = Printer { out, format: args.format };
+    let done = replay(&args.file, settings, args.interval, args.planned.grace(), &mut printer)?;
     out.flush()?;
     if !invocation.quiet && !out.is_closed() {
         let count =

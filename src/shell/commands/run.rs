@@ -1,37 +1,68 @@
 //! `metawatch run`.
 
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 
 use super::invocation::Invocation;
 use super::planned::PlannedFlags;
-use super::record::RecordFlags;
+use super::record;
 use super::runtime::{block_on, stop_signal};
 use super::settings::{instance, life, monitor, rules};
 use crate::base::name::Name;
 use crate::base::rules::Rules;
 use crate::decide::impact::InventoryOptions;
 use crate::pipeline::Settings;
-use crate::shell::cli::{RunFlags, values};
-use crate::shell::daemon::{self, RunConfig, RunOptions};
+use crate::present::status::access;
+use crate::publish::system::SystemId;
+use crate::shell::cli::{DeliveryFlags, LifeFlags, RuleFlags, values};
+use crate::shell::daemon::{self, RunConfig};
 use crate::shell::disk;
 use crate::shell::failure::Failure;
+use crate::shell::files::record::Rotation;
 use crate::shell::files::state_file::StateLocation;
-use crate::shell::nats::config::ConnectConfig;
+use crate::shell::http::HttpOptions;
+use crate::shell::nats::config::{ConnectConfig, Env};
 use crate::shell::service_manager::NotifyOptions;
 
+/// The flags of `metawatch run`. `doctor` takes them too.
 #[derive(Debug, Args)]
 pub(crate) struct RunArgs {
+    /// Poll interval; metawatch polls more often while it suspects a fault
+    #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
+    #[arg(default_value = "2s", value_parser = values::interval)]
+    interval: Duration,
+    /// File that keeps open incidents across restarts; `none` keeps them in memory only [default: a file
+    /// under $STATE_DIRECTORY, else $XDG_STATE_HOME, else ~/.local/state]
+    #[arg(long, env = "METAWATCH_STATE", hide_env_values = true, value_name = "FILE|none")]
+    state: Option<PathBuf>,
+    /// Name of the NATS system, shown in alerts. Use the same name for all its watchers
+    /// [default: a generated ID that the watchers share]
+    #[arg(long, env = "METAWATCH_SYSTEM", hide_env_values = true, value_name = "NAME")]
+    #[arg(value_parser = SystemId::parse)]
+    system: Option<SystemId>,
+    /// Append every poll to this file, as a recording for `metawatch replay`
+    #[arg(long, env = "METAWATCH_RECORD", hide_env_values = true, value_name = "FILE")]
+    record: Option<PathBuf>,
+    /// Serve a status page, /metrics, /healthz and /readyz on this port of localhost. To serve the metrics and
+    /// probes to other hosts, add an address, such as 0.0.0.0:7778
+    #[arg(long, env = "METAWATCH_LISTEN", hide_env_values = true, value_name = "[ADDRESS:]PORT")]
+    #[arg(help_heading = "Status page", value_parser = access::listen_address)]
+    listen: Option<SocketAddr>,
+    /// Serve the status page, with the stream names of all accounts, to every host that can reach the --listen
+    /// address, and let browsers open it under this host name or an IP address. Not needed for Prometheus
+    #[arg(long, env = "METAWATCH_LISTEN_HOST", hide_env_values = true, value_name = "NAME")]
+    #[arg(help_heading = "Status page", value_delimiter = ',', requires = "listen")]
+    #[arg(value_parser = access::host_name)]
+    listen_host: Vec<String>,
     #[command(flatten)]
-    pub(crate) flags: RunFlags,
+    pub(crate) rules: RuleFlags,
     #[command(flatten)]
-    pub(crate) watcher: WatcherFlags,
-}
-
-/// The flags of `run` that the released [`RunFlags`] cannot hold. `doctor` takes them, too.
-#[derive(Debug, Default, Args)]
-pub(crate) struct WatcherFlags {
+    life: LifeFlags,
+    #[command(flatten)]
+    delivery: DeliveryFlags,
     /// Refresh the inventory of streams and consumers at least this often. With `off`, alerts do not say which
     /// streams are affected, and nobody is paged for a stream's write errors, for deleted orphans, or for a
     /// total loss that an application hides by creating a stream [default: 5m]
@@ -49,8 +80,10 @@ pub(crate) struct WatcherFlags {
     retired: Vec<String>,
     #[command(flatten)]
     planned: PlannedFlags,
-    #[command(flatten)]
-    record: RecordFlags,
+    /// Disk space limit for --record, such as 500MB. At half of this size, FILE is rotated to FILE.1
+    #[arg(long, value_name = "SIZE", value_parser = record::size, requires = "record")]
+    #[arg(env = "METAWATCH_RECORD_MAX_SIZE", hide_env_values = true)]
+    record_max_size: Option<u64>,
 }
 
 fn inventory_options(text: &str) -> Result<InventoryOptions, String> {
@@ -60,57 +93,56 @@ fn inventory_options(text: &str) -> Result<InventoryOptions, String> {
 }
 
 /// Watches until SIGINT or SIGTERM.
-pub(super) fn run(RunArgs { flags, watcher }: &RunArgs, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let (config, options) = run_options(flags, invocation)?;
-    let (state, connection) = (options.state.clone(), config.clone());
-    let (prefix, system) = (options.settings.prefix.clone(), options.system.clone());
-    let earlier_servers = disk::within(disk::OPEN_TIMEOUT, move || {
-        let inherited = system.and_then(|system| state.inherit(&connection, &prefix, system.as_str()));
-        inherited.or_else(|| state.given_servers())
+pub(super) fn run(args: &RunArgs, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let connection = invocation.config()?;
+    let config = args.config(&connection, invocation.env)?;
+    let has_new_addresses = inherit_state(&connection, &config).is_some_and(|earlier| {
+        !connection.servers.iter().any(|it| earlier.iter().any(|url| url == it.as_url_str()))
     });
-    let is_configured = |url: &String| config.servers.iter().any(|server| server.as_url_str() == url);
-    let has_new_addresses = earlier_servers.flatten().is_some_and(|urls| !urls.iter().any(is_configured));
     block_on(async {
-        let run = RunConfig {
-            options,
-            rotation: watcher.record.rotation(flags.record.is_some()),
-            inventory: InventoryOptions {
-                names: !watcher.no_asset_names,
-                ..watcher.inventory.unwrap_or_default()
-            },
-            planned_grace: watcher.planned.grace(),
-            retired: watcher
-                .retired
-                .iter()
-                .map(|name| Name::new(name.trim()))
-                .filter(|name| !name.is_empty())
-                .collect(),
-            has_new_addresses,
-        };
-        daemon::watch(&config, run, stop_signal()).await
+        record::reopen_on_hangup(&config.rotation, config.record.is_some());
+        daemon::watch(&connection, config, has_new_addresses, stop_signal()).await
     })
 }
 
-/// Converts the flags of `metawatch run` into options.
-pub(super) fn run_options(
-    flags: &RunFlags,
-    invocation: &Invocation<'_>,
-) -> Result<(ConnectConfig, RunOptions), Failure> {
-    let config = invocation.config()?;
-    let settings = Settings {
-        rules: Rules { interval: flags.interval, ..rules(&flags.rules) },
-        life: life(&flags.life),
-        monitor: monitor(config.name.clone(), instance()),
-        prefix: flags.life.prefix.clone(),
-    };
-    let state = match &flags.state {
-        Some(file) => StateLocation::named(file),
-        None => StateLocation::usual(invocation.env, &config, &settings.prefix),
-    };
-    let alerts =
-        flags.delivery.connection().map(|given| config.for_alerts(&given, invocation.env)).transpose()?;
-    let (mode, record) = (flags.delivery.mode(), flags.record.clone());
-    let system = flags.system.clone();
-    let (page, notify) = (flags.page(), NotifyOptions::of(invocation.env));
-    Ok((config, RunOptions { settings, system, state, alerts, mode, record, page, notify }))
+/// Takes over the state that this system's watcher left under other server addresses, if there is any. Returns
+/// the addresses with which the watcher last ran.
+fn inherit_state(connection: &ConnectConfig, config: &RunConfig) -> Option<Vec<String>> {
+    let (state, connection) = (config.state.clone(), connection.clone());
+    let (prefix, system) = (config.settings.prefix.clone(), config.system.clone());
+    disk::within(disk::OPEN_TIMEOUT, move || {
+        let inherited = system.and_then(|system| state.inherit(&connection, &prefix, system.as_str()));
+        inherited.or_else(|| state.given_servers())
+    })?
+}
+
+impl RunArgs {
+    /// Returns the configuration of a watcher that polls on `connection`.
+    pub(super) fn config(&self, connection: &ConnectConfig, env: &Env) -> Result<RunConfig, Failure> {
+        let settings = Settings {
+            rules: Rules { interval: self.interval, ..rules(&self.rules) },
+            life: life(&self.life),
+            monitor: monitor(connection.name.clone(), instance()),
+            prefix: self.life.prefix.clone(),
+        };
+        let state = match &self.state {
+            Some(file) => StateLocation::named(file),
+            None => StateLocation::usual(env, connection, &settings.prefix),
+        };
+        let retired = self.retired.iter().map(|name| Name::new(name.trim())).filter(|name| !name.is_empty());
+        Ok(RunConfig {
+            settings,
+            system: self.system.clone(),
+            state,
+            alerts: self.delivery.connection().map(|given| connection.for_alerts(&given, env)).transpose()?,
+            mode: self.delivery.mode(),
+            record: self.record.clone(),
+            rotation: Rotation { max_bytes: self.record_max_size, ..Rotation::default() },
+            page: self.listen.map(|listen| HttpOptions { listen, hosts: self.listen_host.clone() }),
+            notify: NotifyOptions::of(env),
+            inventory: InventoryOptions { names: !self.no_asset_names, ..self.inventory.unwrap_or_default() },
+            planned_grace: self.planned.grace(),
+            retired: retired.collect(),
+        })
+    }
 }

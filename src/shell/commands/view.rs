@@ -1,5 +1,10 @@
 //! `metawatch view`.
 
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+
 use super::invocation::Invocation;
 use super::observe::{AssetFlags, PollDepth, adopt_causes, assets, observe_and_then, with_connection};
 use super::runtime::{block_on, leave_signal};
@@ -12,7 +17,7 @@ use crate::present::report::{json, lines};
 use crate::present::screen::Line;
 use crate::present::status::SystemStatus;
 use crate::publish::event::Extended;
-use crate::shell::cli::{ViewFlags, ViewFormat};
+use crate::shell::cli::{RuleFlags, SelectionFlags, values};
 use crate::shell::failure::Failure;
 use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::config::ConnectConfig;
@@ -20,37 +25,63 @@ use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::terminal::report::Out;
 use crate::shell::terminal::watch::{self, Observer};
 
-#[derive(Debug, clap::Args)]
+/// The flags of `metawatch view`.
+#[derive(Debug, Args)]
 pub(crate) struct ViewArgs {
+    /// Show this file (- is stdin) instead of querying the servers: a recording, an audit archive, /jsz, or the
+    /// output of `nats server report jetstream` or `nats server request jetstream`
+    #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
+    from: Option<PathBuf>,
+    /// Show the result of the first poll immediately, even if it is not final
+    #[arg(long, env = "METAWATCH_ONCE", hide_env_values = true)]
+    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    once: bool,
+    /// Keep polling, and redraw the screen after each poll. If stdout is not a terminal, print a line for each
+    /// change
+    #[arg(long, short, env = "METAWATCH_WATCH", hide_env_values = true, conflicts_with_all = ["from", "once"])]
+    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    watch: bool,
+    /// Poll interval for --watch; metawatch polls more often while it suspects a fault
+    #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
+    #[arg(default_value = "2s", value_parser = values::interval)]
+    interval: Duration,
+    /// How to print the view
+    #[arg(long, env = "METAWATCH_VIEW_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(value_enum, default_value_t = ViewFormat::Table)]
+    format: ViewFormat,
     #[command(flatten)]
-    pub(crate) flags: ViewFlags,
+    selection: SelectionFlags,
     #[command(flatten)]
-    pub(crate) assets: AssetFlags,
+    pub(crate) rules: RuleFlags,
+    #[command(flatten)]
+    assets: AssetFlags,
+}
+
+/// The formats of a view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum ViewFormat {
+    /// A human-readable table.
+    Table,
+    /// One JSON object.
+    Json,
 }
 
 pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<(), Failure> {
-    let flags = &args.flags;
-    if flags.watch {
+    if args.watch {
         let config = invocation.config()?;
-        let mut settings = one_shot_settings(&flags.rules, monitor(config.name.clone(), instance()));
-        settings.rules.interval = flags.interval;
+        let mut settings = one_shot_settings(&args.rules, monitor(config.name.clone(), instance()));
+        settings.rules.interval = args.interval;
         settings.prefix = args.assets.prefix().to_owned();
-        return watch(&config, settings, &args.assets, flags, out);
+        return watch(&config, settings, args, out);
     }
-    let depth = if flags.once { PollDepth::Once } else { PollDepth::Verdict(None) };
+    let depth = if args.once { PollDepth::Once } else { PollDepth::Verdict(None) };
     let mut watcher_reply = Ok(Default::default());
     let query = async |handle: &FailoverHandle, step: &Step| {
         watcher_reply = report_for(handle, args.assets.prefix(), &step.view).await
     };
-    let (mut observation, connection) = observe_and_then(
-        flags.from.as_deref(),
-        &flags.rules,
-        invocation,
-        depth,
-        args.assets.prefix(),
-        query,
-    )?;
-    let (groups, rules) = (&flags.selection.groups, rules(&flags.rules));
+    let (mut observation, connection) =
+        observe_and_then(args.from.as_deref(), &args.rules, invocation, depth, args.assets.prefix(), query)?;
+    let (groups, rules) = (&args.selection.groups, rules(&args.rules));
     selection::select_known_groups(&mut observation.step, groups, watcher_reply.as_ref().ok())?;
     let group_names = watcher_reply.as_ref().map(|report| report.names.clone()).unwrap_or_default();
     let alerts = adopt_causes(&mut observation.step, watcher_reply, groups, &rules);
@@ -58,14 +89,14 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
         &mut observation,
         &args.assets,
         &group_names,
-        connection.as_ref().filter(|_| !flags.once),
+        connection.as_ref().filter(|_| !args.once),
         || None,
     )?;
     let assessment = Assessment::new(&observation.step, &observation.alerts).with_assets(&assets);
     let report = table::problems(&assessment).with_alerts(&alerts, &assessment, &rules);
     let report = with_connection(report, connection.as_ref(), &args.assets);
-    let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };
-    match flags.format {
+    let shown = if args.selection.problems { Shown::Problems } else { Shown::All };
+    match args.format {
         ViewFormat::Table => {
             let screen = out.is_terminal().then(|| out.columns());
             out.write(&table::render(&assessment, &report, shown, out.style(), screen))
@@ -79,20 +110,14 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
 }
 
 /// Runs `view --watch` until the user quits.
-fn watch(
-    config: &ConnectConfig,
-    settings: Settings,
-    assets: &AssetFlags,
-    flags: &ViewFlags,
-    out: &mut Out,
-) -> Result<(), Failure> {
-    let format = flags.format;
+fn watch(config: &ConnectConfig, settings: Settings, args: &ViewArgs, out: &mut Out) -> Result<(), Failure> {
+    let format = args.format;
     let style = out.style();
     let drawn = out.is_drawn_on() && format == ViewFormat::Table;
-    let selection = &flags.selection;
+    let selection = &args.selection;
     block_on(async {
         let chosen = ChosenGroups::new(&selection.groups);
-        let started = Observer::start_with_assets(config, settings, chosen, assets.wanted()).await?;
+        let started = Observer::start_with_assets(config, settings, chosen, args.assets.wanted()).await?;
         if drawn {
             return watch::on_terminal(started, selection.problems, style, leave_signal()).await;
         }

@@ -15,7 +15,7 @@ use crate::base::stamp::Stamp;
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
 use crate::present::status::Limits;
-use crate::present::status_document::{ExtraStatusFields, RelayedStatus, StatusDocument, critical_peers};
+use crate::present::status_document::{RelayedStatus, StatusDocument, critical_peers};
 use crate::publish::history::HistoryQuery;
 use crate::shell::failure::Failure;
 use crate::shell::http::{HttpOptions, HttpServer};
@@ -62,10 +62,9 @@ impl StatusPage {
 
     /// Updates the status page before the first connection, showing whether the servers have rejected our
     /// credentials.
-    pub(super) fn show_connecting(&self, credentials_rejected: Option<Rejection>) {
+    pub(super) fn show_connecting(&self, rejection: Option<Rejection>) {
         if let Some(server) = &self.server {
-            let extra_fields = ExtraStatusFields { credentials_rejected, ..ExtraStatusFields::default() };
-            server.serve(StatusDocument { extra_fields, ..StatusDocument::default() });
+            server.serve(StatusDocument { rejection, ..StatusDocument::default() });
         }
     }
 
@@ -143,11 +142,8 @@ fn own(
     connection: Option<&(ConnectConfig, FailoverHandle)>,
     now: Stamp,
 ) -> StatusDocument {
-    let extra_fields =
-        ExtraStatusFields { credentials_rejected: daemon.rejection, ..ExtraStatusFields::default() };
-    let Some(result) = daemon.current(now) else {
-        return StatusDocument { extra_fields, ..StatusDocument::default() };
-    };
+    let document = StatusDocument { rejection: daemon.rejection, ..StatusDocument::default() };
+    let Some(result) = daemon.current(now) else { return document };
     let assets = AssetOverview::of(result);
     let assessment = Assessment::new(result, daemon.pipeline().alert_table()).with_assets(&assets);
     let credential_flags = connection.map(|(config, failover_handle)| {
@@ -160,12 +156,10 @@ fn own(
     let prefix = &daemon.pipeline().settings().prefix;
     status.add_own_flags(&connection.map(|(config, _)| config.own_flags(prefix)).unwrap_or_default());
     let (since, bytes) = HISTORY;
-    let history = daemon
-        .history(&HistoryQuery { since: Some(since.to_owned()), ..HistoryQuery::default() }, bytes, now)
-        .ok();
-    StatusDocument {
-        status: Some(status),
-        extra_fields: ExtraStatusFields { assets, history, watchers: roster.watchers(), ..extra_fields },
-        ..StatusDocument::default()
-    }
+    let query = HistoryQuery { since: Some(since.to_owned()), ..HistoryQuery::default() };
+    status.history = daemon.history(&query, bytes, now).ok();
+    status.assets = Some(assets);
+    status.watchers = Some(roster.watchers());
+    status.credentials_rejected = daemon.rejection;
+    StatusDocument { status: Some(status), ..document }
 }

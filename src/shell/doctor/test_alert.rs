@@ -7,7 +7,7 @@ use super::probe::Probe;
 use crate::doctor::test_alert::TestAlert;
 use crate::doctor::{Item, Outcome};
 use crate::shell::clock::Clock;
-use crate::shell::daemon::RunOptions;
+use crate::shell::daemon::RunConfig;
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Retry, connect};
@@ -19,15 +19,15 @@ const FIRING_DURATION: Duration = Duration::from_secs(5);
 /// Fires the test alert, and resolves it after [`FIRING_DURATION`] or when `stop` completes.
 pub(crate) async fn send(
     config: &ConnectConfig,
-    options: &RunOptions,
+    watcher: &RunConfig,
     system: Option<String>,
     stop: impl Future<Output = ()>,
     emit: &mut dyn FnMut(Item),
 ) -> Result<(), Failure> {
     let clock = Clock::new();
-    let connection = connect(options.alerts.as_ref().unwrap_or(config), Retry::Once).await?;
+    let connection = connect(watcher.alerts.as_ref().unwrap_or(config), Retry::Once).await?;
     let mut probe = Probe::new(connection, clock).await;
-    let alert = TestAlert { settings: &options.settings, system, since: clock.now() };
+    let alert = TestAlert { settings: &watcher.settings, system, since: clock.now() };
     let item = |subject: &str, sent: &Result<(), String>| match sent {
         Ok(()) => Item::new("test", Outcome::Ok, format!("published {subject}")),
         Err(why) => Item::new("test", Outcome::Failed, format!("{subject}: {why}")),

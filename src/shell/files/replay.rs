@@ -8,19 +8,16 @@ pub use super::reader::{ReplaySink, Replayed};
 use crate::pipeline::Settings;
 use crate::shell::failure::Failure;
 
-/// The configuration of a replay.
-pub(crate) struct ReplayConfig {
-    pub(crate) settings: Settings,
-    /// The poll interval to assume, which overrides the interval in the recording.
-    pub(crate) interval: Option<Duration>,
-    pub(crate) planned_grace: Option<Duration>,
-}
-
-impl ReplayConfig {
-    /// Replays the recording or the saved server replies in `path`.
-    pub(crate) fn replay(self, path: &Path, sink: &mut dyn ReplaySink) -> Result<Replayed, Failure> {
-        let mut reader = InputReader::new(path, Purpose::Events, self.settings, self.interval, sink);
-        reader.planned_grace = self.planned_grace;
-        Ok(reader.read()?.counts)
-    }
+/// Replays the recording or the saved server replies in `path`. `interval` overrides the poll interval in the
+/// recording.
+pub(crate) fn replay(
+    path: &Path,
+    settings: Settings,
+    interval: Option<Duration>,
+    planned_grace: Option<Duration>,
+    sink: &mut dyn ReplaySink,
+) -> Result<Replayed, Failure> {
+    let mut reader = InputReader::new(path, Purpose::Events, settings, interval, sink);
+    reader.planned_grace = planned_grace;
+    Ok(reader.read()?.counts)
 }

@@ -27,7 +27,7 @@ impl PingService {
     /// Creates the client for the dead man's switch, or returns `None` if `--ping-url` isn't set.
     pub(super) fn from_config(config: &ForwardConfig, env: &Env) -> Result<Option<Self>, Failure> {
         let Some(given) = &config.ping_url else { return Ok(None) };
-        let tls = tls_config(config.options.tls_ca.as_deref())?;
+        let tls = tls_config(config.tls_ca.as_deref())?;
         let credentials_hint = "use a URL that has its token in the path or the query, such as ?apiKey=KEY";
         let Endpoint { origin, url, client } =
             Endpoint::parse("--ping-url", given, credentials_hint, &tls, env)?;

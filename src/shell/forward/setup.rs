@@ -17,12 +17,11 @@ const ROUTING_KEY_LENGTH: usize = 32;
 
 /// Returns all receivers, Alertmanagers first.
 pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<HttpReceiver>, Failure> {
-    let options = &config.options;
     let bad = |message: &str, hint: &str| Err(Failure::new(FailureKind::Config, message, hint));
     let headers = |flag: &str, given: &[Secret]| -> Result<Vec<Header>, Failure> {
         given.iter().map(|text| Header::parse(flag, text, env)).collect()
     };
-    let (templates, webhooks) = (config.templates.len(), options.webhooks.len());
+    let (templates, webhooks) = (config.templates.len(), config.webhooks.len());
     if templates > webhooks || (2..webhooks).contains(&templates) {
         let hint = "pass one template for all webhooks, or one for each in the same order. Use `none` \
          for no template";
@@ -32,16 +31,16 @@ pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<HttpRec
         return bad("--pagerduty-url requires a PagerDuty key", "add --pagerduty KEY");
     }
     let mut given = Vec::new();
-    for address in &options.alertmanagers {
+    for address in &config.alertmanagers {
         given.push((
             BodyFormat::Alertmanager,
             address,
-            headers("--alertmanager-header", &options.alertmanager_headers)?,
+            headers("--alertmanager-header", &config.alertmanager_headers)?,
         ));
     }
     let mut paths = config.templates.iter().cycle();
-    for address in &options.webhooks {
-        let headers = headers("--webhook-header", &options.webhook_headers)?;
+    for address in &config.webhooks {
+        let headers = headers("--webhook-header", &config.webhook_headers)?;
         let is_json = headers.iter().all(Header::allows_json);
         let path = paths.next().filter(|path| path.as_os_str() != "none");
         given.push((
@@ -61,7 +60,7 @@ pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<HttpRec
             "pass --alertmanager http://HOST:9093, --slack URL, --pagerduty KEY or --webhook URL",
         );
     }
-    let tls = tls_config(options.tls_ca.as_deref())?;
+    let tls = tls_config(config.tls_ca.as_deref())?;
     let mut receivers: Vec<HttpReceiver> = Vec::new();
     for (format, address, headers) in given {
         let place =

@@ -50,7 +50,7 @@ impl StatusSnapshot {
     }
 
     pub(super) fn rejection(&self) -> Option<Rejection> {
-        self.document.extra_fields.credentials_rejected
+        self.document.rejection
     }
 
     pub(super) fn page(&self, now_ns: i64) -> String {

@@ -76,7 +76,7 @@ impl Schedule {
     /// Simulates the server denying a publish. If alerts share the polling connection, the watcher learns of
     /// the denial when the epoch ends, and otherwise immediately.
     fn reject(&mut self, subject: String) {
-        if self.options.shared {
+        if self.config.shared {
             self.news.push(LinkNews::Refused { subject, publish: true });
         } else {
             self.later(1, Wake::Delivery(DeliveryReport::Refused { subject }));

@@ -19,7 +19,7 @@ use crate::publish::event::{Heartbeat, Monitor, PREFIX};
 use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::{ReplicatedState, StateVersion};
 use crate::simulation::model::World;
-use crate::watcher::daemon::{AuxState, Config, Daemon, LinkNews, Mode, Options, Wake};
+use crate::watcher::daemon::{AuxState, Config, Daemon, LinkNews, Mode, Wake};
 use crate::watcher::election::{PeerMessage, Role};
 
 /// A scheduled I/O operation or input of a simulated watcher.
@@ -113,7 +113,8 @@ impl Node {
         let monitor = Monitor { name: name.into(), version: "0".into(), instance: format!("{name}run{run}") };
         let settings = Settings { rules, life, monitor, prefix: PREFIX.into() };
         let NodeOptions { mode, shared, planned_grace, has_inventory, .. } = node_options;
-        let options = Options {
+        let usual = InventoryOptions::default();
+        let config = Config {
             settings,
             mode,
             shared,
@@ -121,11 +122,11 @@ impl Node {
             persistent: true,
             system: None,
             peer_limit: 1 << 14,
+            planned_grace,
+            inventory: InventoryOptions { every: usual.every.filter(|_| has_inventory), ..usual },
+            retired: [].into(),
+            has_new_addresses: false,
         };
-        let usual = InventoryOptions::default();
-        let inventory = InventoryOptions { every: usual.every.filter(|_| has_inventory), ..usual };
-        let config =
-            Config { options, planned_grace, inventory, retired: [].into(), has_new_addresses: false };
         let daemon = Daemon::start(config, Some(disk.clone()), files.contents.clone(), stamp(now, skew));
         let tasks = BTreeMap::from([((now, 0), Pending::Connect)]);
         Self {

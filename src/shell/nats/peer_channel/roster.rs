@@ -17,7 +17,8 @@ use tokio::time::timeout;
 
 use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
-use crate::present::status_document::{ListedWatcher, RelayedStatus};
+use crate::present::status::ListedWatcher;
+use crate::present::status_document::RelayedStatus;
 use crate::shell::clock::Clock;
 use crate::shell::host::HOST;
 use crate::shell::nats::service::is_allowed_reply_subject;
