@@ -2,13 +2,11 @@
 //! flags are in [`super::commands`].
 
 pub(crate) mod brief;
-mod delivery;
 pub(crate) mod help;
 mod limits;
 pub(super) mod values;
 mod variables;
 
-pub use delivery::DeliveryFlags;
 pub use limits::LimitFlags;
 
 use std::ffi::OsString;

@@ -21,7 +21,6 @@ mod observe;
 mod ok_to_stop;
 mod panic;
 mod planned;
-mod record;
 mod replay;
 mod run;
 mod runtime;

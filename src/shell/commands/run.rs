@@ -1,5 +1,8 @@
 //! `metawatch run`.
 
+mod delivery;
+mod record;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,7 +11,6 @@ use clap::Args;
 
 use super::invocation::Invocation;
 use super::planned::PlannedFlags;
-use super::record;
 use super::runtime::{block_on, stop_signal};
 use super::settings::{instance, life, monitor, rules};
 use crate::base::name::Name;
@@ -17,7 +19,7 @@ use crate::decide::impact::InventoryOptions;
 use crate::pipeline::Settings;
 use crate::present::status::access;
 use crate::publish::system::SystemId;
-use crate::shell::cli::{DeliveryFlags, LifeFlags, RuleFlags, values};
+use crate::shell::cli::{LifeFlags, RuleFlags, values};
 use crate::shell::daemon::{self, RunConfig};
 use crate::shell::disk;
 use crate::shell::failure::Failure;
@@ -26,6 +28,7 @@ use crate::shell::files::state_file::StateLocation;
 use crate::shell::http::HttpOptions;
 use crate::shell::nats::config::{ConnectConfig, Env};
 use crate::shell::service_manager::NotifyOptions;
+use delivery::DeliveryFlags;
 
 /// The flags of `metawatch run`. `doctor` takes them too.
 #[derive(Debug, Args)]

@@ -9,7 +9,7 @@ const HEADING: &str = "Where alerts go";
 
 /// When an alert counts as delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum ModeWord {
+enum ModeWord {
     /// When the server has received it. Only clients that are subscribed at that moment get it.
     Core,
     /// When a JetStream stream has acknowledged it; until then it is sent again.
@@ -19,62 +19,62 @@ pub enum ModeWord {
 /// How and where alerts and heartbeats are published. Without a flag for the connection they go over the one
 /// that watches, into its account: the system account.
 #[derive(Clone, Debug, Args)]
-pub struct DeliveryFlags {
+pub(super) struct DeliveryFlags {
     /// When an alert counts as delivered
     #[arg(long, env = "METAWATCH_PUBLISH_MODE", hide_env_values = true, help_heading = HEADING)]
     #[arg(value_name = "MODE", value_enum, default_value_t = ModeWord::Core)]
-    pub publish_mode: ModeWord,
+    publish_mode: ModeWord,
     /// Publish alerts with this nats CLI context (a name or a path), in its account
     #[arg(long, env = "METAWATCH_ALERT_CONTEXT", hide_env_values = true, help_heading = HEADING, value_name = "NAME")]
-    pub alert_context: Option<String>,
+    alert_context: Option<String>,
     /// Publish through these servers [default: the monitored servers]
     #[arg(long, env = "METAWATCH_ALERT_SERVER", hide_env_values = true, help_heading = HEADING, value_name = "URLS")]
     #[arg(value_parser = parse_server_flag)]
-    pub alert_server: Option<Secret>,
+    alert_server: Option<Secret>,
     /// Publish as this user
     #[arg(long, env = "METAWATCH_ALERT_USER", hide_env_values = true, help_heading = HEADING, value_name = "NAME")]
-    pub alert_user: Option<Secret>,
+    alert_user: Option<Secret>,
     /// Password of that user, or where to find it, as with --password
     #[arg(long, env = "METAWATCH_ALERT_PASSWORD", hide_env_values = true, help_heading = HEADING)]
     #[arg(value_name = "PASSWORD")]
-    pub alert_password: Option<Secret>,
+    alert_password: Option<Secret>,
     /// Token for publishing, or where to find it, as with --password
     #[arg(long, env = "METAWATCH_ALERT_TOKEN", hide_env_values = true, help_heading = HEADING, value_name = "TOKEN")]
-    pub alert_token: Option<Secret>,
+    alert_token: Option<Secret>,
     /// Publish with this credentials file
     #[arg(long, env = "METAWATCH_ALERT_CREDS", hide_env_values = true, help_heading = HEADING, value_name = "FILE")]
-    pub alert_creds: Option<Secret>,
+    alert_creds: Option<Secret>,
     /// Publish with the NKey seed in this file
     #[arg(long, env = "METAWATCH_ALERT_NKEY", hide_env_values = true, help_heading = HEADING, value_name = "FILE")]
-    pub alert_nkey: Option<Secret>,
+    alert_nkey: Option<Secret>,
     /// User JWT for publishing, or where to find it, as with --password
     #[arg(long, env = "METAWATCH_ALERT_JWT", hide_env_values = true, help_heading = HEADING, value_name = "JWT")]
-    pub alert_jwt: Option<Secret>,
+    alert_jwt: Option<Secret>,
     /// Seed for --alert-jwt, or where to find it
     #[arg(long, env = "METAWATCH_ALERT_SEED", hide_env_values = true, help_heading = HEADING, value_name = "SEED")]
-    pub alert_seed: Option<Secret>,
+    alert_seed: Option<Secret>,
     /// Client certificate for publishing, PEM; needs --alert-tlskey
     #[arg(long, env = "METAWATCH_ALERT_TLSCERT", hide_env_values = true, help_heading = HEADING, value_name = "FILE")]
-    pub alert_tlscert: Option<String>,
+    alert_tlscert: Option<String>,
     /// Private key of that certificate, PEM
     #[arg(long, env = "METAWATCH_ALERT_TLSKEY", hide_env_values = true, help_heading = HEADING, value_name = "FILE")]
-    pub alert_tlskey: Option<String>,
+    alert_tlskey: Option<String>,
     /// CA certificates to trust when publishing, PEM
     #[arg(long, env = "METAWATCH_ALERT_TLSCA", hide_env_values = true, help_heading = HEADING, value_name = "FILE")]
-    pub alert_tlsca: Option<String>,
+    alert_tlsca: Option<String>,
     /// Perform the TLS handshake before the server sends INFO, when publishing
     #[arg(long, env = "METAWATCH_ALERT_TLSFIRST", hide_env_values = true, help_heading = HEADING)]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
-    pub alert_tlsfirst: bool,
+    alert_tlsfirst: bool,
     /// Inbox prefix for acknowledgements [default: _INBOX]
     #[arg(long, env = "METAWATCH_ALERT_INBOX_PREFIX", hide_env_values = true, help_heading = HEADING)]
     #[arg(value_name = "PREFIX")]
-    pub alert_inbox_prefix: Option<String>,
+    alert_inbox_prefix: Option<String>,
 }
 
 impl DeliveryFlags {
     /// Returns the flags of the separate connection for alerts, if there are any.
-    pub fn connection(&self) -> Option<ConnectFlags> {
+    pub(super) fn connection(&self) -> Option<ConnectFlags> {
         // An empty variable counts as not set.
         let secret = |value: &Option<Secret>| value.clone().filter(|value| !value.expose().is_empty());
         let text = |value: &Option<String>| value.clone().filter(|value| !value.is_empty());
@@ -99,7 +99,7 @@ impl DeliveryFlags {
     }
 
     /// Returns the publish mode, which determines when an alert counts as delivered.
-    pub fn mode(&self) -> Mode {
+    pub(super) fn mode(&self) -> Mode {
         match self.publish_mode {
             ModeWord::Core => Mode::Core,
             ModeWord::Jetstream => Mode::JetStream,
