@@ -81,7 +81,7 @@ fn table(operator: &Operator) -> Vec<(String, Vec<(&'static str, Outcome)>)> {
         ),
         (
             "tls { cert_file: DIR/server.pem, key_file: DIR/server.key, handshake_first: true }".to_owned(),
-            vec![("--tls-first --tlsca DIR/ca.pem SSL_CERT_FILE=DIR/missing", Connects)],
+            vec![("--tlsfirst --tlsca DIR/ca.pem SSL_CERT_FILE=DIR/missing", Connects)],
         ),
     ]
 }

@@ -20,7 +20,7 @@ const HEADING: &str = "Connection";
 pub struct ConnectFlags {
     /// Server URLs, separated by commas; they can include credentials. One tls:// URL requires TLS for all
     /// [default: nats://127.0.0.1:4222] [env: METAWATCH_SERVER, NATS_URL]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, short, alias = "servers", value_name = "URLS"))]
+    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, short, value_name = "URLS"))]
     #[cfg_attr(feature = "cli", arg(value_parser = parse_server_flag))]
     pub server: Option<Secret>,
     /// User name; without a password it is sent as a token [env: METAWATCH_USER, NATS_USER]
@@ -53,10 +53,10 @@ pub struct ConnectFlags {
     pub tlskey: Option<String>,
     /// CA certificates to trust instead of the system's, PEM; turns TLS on
     /// [env: METAWATCH_TLSCA, NATS_CA]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, alias = "tlscacert", value_name = "FILE"))]
+    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "FILE"))]
     pub tlsca: Option<String>,
     /// Perform the TLS handshake before the server sends INFO (handshake_first) [env: METAWATCH_TLSFIRST]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, alias = "tls-first"))]
+    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long))]
     pub tlsfirst: bool,
     /// Name or path of a nats CLI context [env: METAWATCH_CONTEXT, NATS_CONTEXT]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "NAME"))]

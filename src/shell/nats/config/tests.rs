@@ -509,7 +509,7 @@ fn debug_output_hides_secrets() {
 
 #[cfg(feature = "cli")]
 #[test]
-fn flags_accept_aliases_and_document_their_env_vars() {
+fn flags_parse_and_document_their_env_vars() {
     use clap::{Args, Command, FromArgMatches};
 
     let command = ConnectFlags::augment_args(Command::new("x"));
@@ -517,8 +517,7 @@ fn flags_accept_aliases_and_document_their_env_vars() {
         let matches = command.clone().try_get_matches_from([&["x"], line].concat())?;
         ConnectFlags::from_arg_matches(&matches)
     };
-    let flags =
-        parse(&["--servers", "a", "--tlscacert", "/ca", "--timeout", "1m", "--tlsfirst"]).expect("flags");
+    let flags = parse(&["--server", "a", "--tlsca", "/ca", "--timeout", "1m", "--tlsfirst"]).expect("flags");
     assert_eq!((flags.server, flags.tlsca.as_deref()), (some("a"), Some("/ca")));
     assert_eq!((flags.timeout, flags.tlsfirst), (Some(Duration::from_secs(60)), true));
     assert_eq!(parse(&["-s", "b"]).expect("flags").server, some("b"));
