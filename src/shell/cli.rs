@@ -1,7 +1,6 @@
 //! The flags that several commands share, the help texts and command line parsing. The commands and their own
 //! flags are in [`super::commands`].
 
-pub(crate) mod brief;
 pub(crate) mod help;
 mod limits;
 pub(super) mod values;
@@ -161,8 +160,7 @@ pub(crate) fn with_connection(mut command: clap::Command) -> clap::Command {
     let is_connection = |arg: &clap::Arg| arg.get_help_heading() == Some("Connection");
     let connection: Vec<clap::Arg> =
         command.get_arguments().filter(|arg| is_connection(arg)).cloned().collect();
-    command = command
-        .mut_args(|arg| if is_connection(&arg) { arg.global(true).hide_short_help(true) } else { arg });
+    command = command.mut_args(|arg| if is_connection(&arg) { arg.global(true) } else { arg });
     for name in OFFLINE {
         if command.find_subcommand(name).is_none() {
             continue;
@@ -175,6 +173,19 @@ pub(crate) fn with_connection(mut command: clap::Command) -> clap::Command {
         command = command.mut_subcommand(name, |sub| sub.args(hidden));
     }
     variables::without_unset(command)
+}
+
+/// The flags under a heading, such as `Connection`, that `-h` lists.
+const COMMON: [&str; 5] = ["context", "server", "listen", "planned_grace", "alert_context"];
+
+/// Keeps `-h` short by leaving out the flags under a heading, except the [`COMMON`] ones. Any other flag is left
+/// out if it sets `hide_short_help` itself.
+pub(crate) fn with_short_help(command: clap::Command) -> clap::Command {
+    let is_rare =
+        |arg: &clap::Arg| arg.get_help_heading().is_some() && !COMMON.contains(&arg.get_id().as_str());
+    command
+        .mut_args(|arg| if is_rare(&arg) { arg.hide_short_help(true) } else { arg })
+        .mut_subcommands(with_short_help)
 }
 
 /// A command line that won't be run, because it is invalid or requests help.

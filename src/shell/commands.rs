@@ -2,7 +2,7 @@
 //!
 //! A subcommand is a variant of `Action`. Its flags are one `Args` struct in its file, which flattens those
 //! that it shares with other commands (see [`cli`]). `--help`, the man page and the completions are
-//! generated from these structs. The short help for `-h` is in `cli::brief`.
+//! generated from these structs.
 
 mod check;
 #[cfg(unix)]
@@ -34,7 +34,6 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::present::report::json;
 use crate::publish::event::AlertEvent;
-use crate::shell::cli::brief::with_brief_help;
 use crate::shell::cli::{self, OutputFlags, Refused, RuleFlags, VERSION, help};
 use crate::shell::failure::Failure;
 use crate::shell::log_queue;
@@ -44,7 +43,7 @@ use crate::shell::terminal::report::{self, Out};
 use invocation::Invocation;
 
 #[derive(Debug, Parser)]
-#[command(name = "metawatch", version = VERSION, about, after_long_help = help::TOP_LONG)]
+#[command(name = "metawatch", version = VERSION, about, after_help = help::TOP, after_long_help = help::TOP_LONG)]
 #[command(long_about = None, disable_help_subcommand = true, max_term_width = 110)]
 pub(crate) struct CommandLine {
     #[command(subcommand)]
@@ -66,31 +65,31 @@ pub(crate) enum Action {
         keep: bool,
     },
     /// Watch until stopped, and publish alerts on NATS
-    #[command(display_order = 1, after_help = help::RUN)]
+    #[command(display_order = 1, after_help = help::RUN, after_long_help = help::RUN_LONG)]
     Run(Box<run::RunArgs>),
     /// Check the connection, permissions, servers and subscribers that `run` needs, and show how to fix problems
-    #[command(display_order = 7, after_help = help::DOCTOR)]
+    #[command(display_order = 7, after_help = help::DOCTOR, after_long_help = help::DOCTOR_LONG)]
     Doctor(Box<doctor::DoctorArgs>),
     /// Check once, and report the result in the exit code: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN
-    #[command(display_order = 2, after_help = help::CHECK)]
+    #[command(display_order = 2, after_help = help::CHECK, after_long_help = help::CHECK_LONG)]
     Check(check::CheckArgs),
     /// Show all meta groups: leaders, peers, and what the servers report about them
-    #[command(display_order = 3, after_help = help::VIEW)]
+    #[command(display_order = 3, after_help = help::VIEW, after_long_help = help::VIEW_LONG)]
     View(view::ViewArgs),
     /// Replay a recording, and print the alerts that `run` would have published
-    #[command(display_order = 11, after_help = help::REPLAY)]
+    #[command(display_order = 11, after_help = help::REPLAY, after_long_help = help::REPLAY_LONG)]
     Replay(replay::ReplayArgs),
     /// Print the alert events that a running metawatch publishes, one line each
-    #[command(display_order = 10, after_help = help::LISTEN)]
+    #[command(display_order = 10, after_help = help::LISTEN, after_long_help = help::LISTEN_LONG)]
     Listen(listen::ListenArgs),
     /// Send alerts to Alertmanager, PagerDuty, Slack or webhooks
-    #[command(display_order = 8, after_help = help::FORWARD)]
+    #[command(display_order = 8, after_help = help::FORWARD, after_long_help = help::FORWARD_LONG)]
     Forward(Box<forward::ForwardArgs>),
     /// List the streams and consumers that are unavailable or degraded
     #[command(display_order = 5, after_help = impact::HELP)]
     Impact(impact::ImpactArgs),
     /// Check whether servers can be stopped without losing a quorum or messages
-    #[command(display_order = 6, after_help = ok_to_stop::HELP)]
+    #[command(display_order = 6, after_help = ok_to_stop::HELP, after_long_help = ok_to_stop::HELP_LONG)]
     OkToStop(ok_to_stop::StopArgs),
     /// List open and closed incidents with their time, duration, cause and impact
     #[command(display_order = 9, after_help = history::HELP)]
@@ -124,9 +123,7 @@ pub(crate) enum Action {
 
 impl CommandLine {
     pub(crate) fn read(words: &[OsString]) -> Result<Self, Refused> {
-        let wants_all = words.iter().any(|word| word == "--help");
-        let command = if wants_all { command_line() } else { with_brief_help(command_line()) };
-        cli::read(&command, words, |line: &mut Self| line.action.as_mut()?.rules())
+        cli::read(&command_line(), words, |line: &mut Self| line.action.as_mut()?.rules())
     }
 }
 
@@ -205,7 +202,7 @@ pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env:
     let is_service = action.as_ref().is_some_and(Action::is_service);
     let done = match action {
         Some(action) => action.run(&invocation, &mut out),
-        None => out.write(&with_brief_help(command_line()).render_help().to_string()).map(|()| 0),
+        None => out.write(&command_line().render_help().to_string()).map(|()| 0),
     };
     done.and_then(|code| out.flush().map(|()| code)).unwrap_or_else(|failure| {
         report::failed(&failure);
@@ -218,5 +215,5 @@ pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env:
 
 /// Returns the clap definition of all commands, for parsing, completions and documentation.
 fn command_line() -> clap::Command {
-    cli::with_connection(CommandLine::command())
+    cli::with_short_help(cli::with_connection(CommandLine::command()))
 }

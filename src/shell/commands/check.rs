@@ -39,6 +39,7 @@ pub(crate) struct CheckArgs {
     format: Option<CheckFormat>,
     /// Write the result to this file instead of stdout, atomically
     #[arg(long, env = "METAWATCH_OUTFILE", hide_env_values = true, value_name = "FILE")]
+    #[arg(hide_short_help = true)]
     outfile: Option<PathBuf>,
     #[command(flatten)]
     selection: SelectionFlags,

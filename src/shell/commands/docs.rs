@@ -19,7 +19,9 @@ pub(super) fn completions(shell: Shell) -> String {
 
 /// Returns the manual page of `metawatch`, with a section for each command.
 pub(super) fn manual() -> Result<String, Failure> {
-    let command = command_line().mut_args(|arg| arg.hide_short_help(false));
+    // clap_mangen omits the description of a flag that `-h` leaves out.
+    let described = |command: clap::Command| command.mut_args(|arg| arg.hide_short_help(false));
+    let command = described(command_line()).mut_subcommands(described);
     let mut page = Vec::new();
     let failed = |error: std::io::Error| {
         let message = format!("cannot write the manual page: {error}");

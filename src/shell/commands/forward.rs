@@ -35,23 +35,25 @@ pub(crate) struct ForwardArgs {
     webhook_headers: Vec<Secret>,
     /// Send this header to Alertmanagers, in the same format
     #[arg(long = "alertmanager-header", env = "METAWATCH_ALERTMANAGER_HEADER", hide_env_values = true)]
-    #[arg(value_name = "HEADER")]
+    #[arg(value_name = "HEADER", hide_short_help = true)]
     alertmanager_headers: Vec<Secret>,
     /// Additional CA certificates to trust for receivers, PEM
     #[arg(long, env = "METAWATCH_RECEIVER_TLSCA", hide_env_values = true, value_name = "FILE")]
+    #[arg(hide_short_help = true)]
     receiver_tlsca: Option<PathBuf>,
     /// Forward only firing alerts and their resolutions, not suspected ones
     #[arg(long, env = "METAWATCH_ONLY_FIRING", hide_env_values = true)]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(value_parser = clap::builder::FalseyValueParser::new(), hide_short_help = true)]
     only_firing: bool,
     /// How long alerts stay open after the watchers' heartbeats stop. They are then resolved as "not confirmed",
     /// and only MetawatchQuiet stays open
     #[arg(long, env = "METAWATCH_KEEP", hide_env_values = true, value_name = "DURATION")]
-    #[arg(default_value = "1h", value_parser = values::positive)]
+    #[arg(default_value = "1h", value_parser = values::positive, hide_short_help = true)]
     keep: Duration,
     /// File that keeps undelivered events and open alerts across restarts; `none` keeps them in memory only
     /// [default: a file under $STATE_DIRECTORY, else $XDG_STATE_HOME, else ~/.local/state]
     #[arg(long, env = "METAWATCH_FORWARD_STATE", hide_env_values = true, value_name = "FILE|none")]
+    #[arg(hide_short_help = true)]
     state: Option<PathBuf>,
     /// Send a critical test alert (which pages people) to every receiver, call --ping-url, print the results, and exit
     #[arg(long)]
@@ -59,6 +61,7 @@ pub(crate) struct ForwardArgs {
     /// Subject prefix for alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
     #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    #[arg(hide_short_help = true)]
     prefix: String,
     /// Send to this Slack incoming webhook; env://NAME and file://PATH keep the URL secret; may be repeated
     #[arg(long, env = "METAWATCH_SLACK", hide_env_values = true, value_name = "URL")]
@@ -68,9 +71,11 @@ pub(crate) struct ForwardArgs {
     pagerduty: Vec<Secret>,
     /// Events API URL for another PagerDuty region, such as the one on events.eu.pagerduty.com
     #[arg(long, env = "METAWATCH_PAGERDUTY_URL", hide_env_values = true, value_name = "URL")]
+    #[arg(hide_short_help = true)]
     pagerduty_url: Option<Secret>,
     /// Jinja template for the body: one for all webhooks, or one for each in the same order
     #[arg(long, env = "METAWATCH_WEBHOOK_TEMPLATE", hide_env_values = true, value_name = "FILE|none")]
+    #[arg(hide_short_help = true)]
     webhook_template: Vec<PathBuf>,
     /// Send only critical alerts and their resolutions to webhooks and Slack, as for PagerDuty. Alertmanager still
     /// gets every alert
@@ -80,6 +85,7 @@ pub(crate) struct ForwardArgs {
     /// Ping this dead man's switch every minute. Pings pause while critical alerts cannot be delivered.
     /// env://NAME and file://PATH keep the URL secret
     #[arg(long, env = "METAWATCH_PING_URL", hide_env_values = true, value_name = "URL")]
+    #[arg(hide_short_help = true)]
     ping_url: Option<Secret>,
 }
 

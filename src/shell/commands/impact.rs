@@ -50,6 +50,7 @@ pub(crate) struct ImpactArgs {
     /// Subject prefix of the watchers (their --prefix)
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
     #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    #[arg(hide_short_help = true)]
     prefix: String,
 }
 

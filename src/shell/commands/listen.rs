@@ -28,7 +28,7 @@ pub(crate) struct ListenArgs {
     heartbeats: bool,
     /// Stop after this many alerts
     #[arg(long, env = "METAWATCH_COUNT", hide_env_values = true, value_name = "N")]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..), hide_short_help = true)]
     count: Option<u64>,
     /// Stop after one alert: the same as --count 1
     #[arg(long, env = "METAWATCH_ONCE", hide_env_values = true, conflicts_with = "count")]
@@ -44,6 +44,7 @@ pub(crate) struct ListenArgs {
     /// Subject prefix for alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
     #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    #[arg(hide_short_help = true)]
     prefix: String,
 }
 

@@ -19,6 +19,14 @@ use crate::shell::terminal::report::{self, Out};
 
 pub(super) const HELP: &str = "\
 Examples:
+  metawatch ok-to-stop s2 --context system
+  metawatch ok-to-stop s2 --wait 10m && systemctl restart nats
+
+Exit codes: 0 OK to stop, 2 not OK to stop, 3 cannot tell
+This is not a lock: two callers can each get an OK for a different server.";
+
+pub(super) const HELP_LONG: &str = "\
+Examples:
   metawatch ok-to-stop s2
   metawatch ok-to-stop s2 --wait 10m && systemctl restart nats
   metawatch ok-to-stop s2 --ignore LAB --ignore APP/SCRATCH
@@ -64,9 +72,10 @@ pub(crate) struct StopArgs {
     /// Allow stopping the replica that has the most messages of this stream, but still protect its quorum; can be
     /// repeated
     #[arg(long, value_name = "ACCOUNT/STREAM", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(hide_short_help = true)]
     accept_difference: Vec<String>,
     /// The nats-server version that the servers will start with, once you have installed it
-    #[arg(long, value_name = "VERSION", value_parser = server_version)]
+    #[arg(long, value_name = "VERSION", value_parser = server_version, hide_short_help = true)]
     next_version: Option<String>,
     /// Ignore an account, or a stream and its consumers; can be repeated
     #[arg(long, value_name = "ACCOUNT[/STREAM]", value_parser = NonEmptyStringValueParser::new())]
@@ -75,11 +84,12 @@ pub(crate) struct StopArgs {
     #[arg(long, value_name = "DURATION", value_parser = wait)]
     wait: Option<Duration>,
     /// The meta group to check, if servers in several domains share a name
-    #[arg(long, value_name = "DOMAIN")]
+    #[arg(long, value_name = "DOMAIN", hide_short_help = true)]
     group: Option<String>,
     /// The --prefix of a running watcher, whose alerts are taken into account
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
     #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    #[arg(hide_short_help = true)]
     prefix: String,
     /// Output format
     #[arg(long, value_enum, default_value_t)]

@@ -28,7 +28,7 @@ pub(crate) struct ReplayArgs {
     format: LineFormat,
     /// Poll interval [default: from the recording, else the median of its first polls]
     #[arg(long, env = "METAWATCH_REPLAY_INTERVAL", hide_env_values = true, value_name = "DURATION")]
-    #[arg(value_parser = values::interval)]
+    #[arg(value_parser = values::interval, hide_short_help = true)]
     interval: Option<Duration>,
     #[command(flatten)]
     pub(crate) rules: RuleFlags,

@@ -48,6 +48,7 @@ pub(crate) struct RunArgs {
     system: Option<SystemId>,
     /// Append every poll to this file, as a recording for `metawatch replay`
     #[arg(long, env = "METAWATCH_RECORD", hide_env_values = true, value_name = "FILE")]
+    #[arg(hide_short_help = true)]
     record: Option<PathBuf>,
     /// Serve a status page, /metrics, /healthz and /readyz on this port of localhost. To serve the metrics and
     /// probes to other hosts, add an address, such as 0.0.0.0:7778
@@ -85,7 +86,7 @@ pub(crate) struct RunArgs {
     planned: PlannedFlags,
     /// Disk space limit for --record, such as 500MB. At half of this size, FILE is rotated to FILE.1
     #[arg(long, value_name = "SIZE", value_parser = record::size, requires = "record")]
-    #[arg(env = "METAWATCH_RECORD_MAX_SIZE", hide_env_values = true)]
+    #[arg(env = "METAWATCH_RECORD_MAX_SIZE", hide_env_values = true, hide_short_help = true)]
     record_max_size: Option<u64>,
 }
 

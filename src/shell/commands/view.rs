@@ -34,7 +34,7 @@ pub(crate) struct ViewArgs {
     from: Option<PathBuf>,
     /// Show the result of the first poll immediately, even if it is not final
     #[arg(long, env = "METAWATCH_ONCE", hide_env_values = true)]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(value_parser = clap::builder::FalseyValueParser::new(), hide_short_help = true)]
     once: bool,
     /// Keep polling, and redraw the screen after each poll. If stdout is not a terminal, print a line for each
     /// change
@@ -43,7 +43,7 @@ pub(crate) struct ViewArgs {
     watch: bool,
     /// Poll interval for --watch; metawatch polls more often while it suspects a fault
     #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
-    #[arg(default_value = "2s", value_parser = values::interval)]
+    #[arg(default_value = "2s", value_parser = values::interval, hide_short_help = true)]
     interval: Duration,
     /// How to print the view
     #[arg(long, env = "METAWATCH_VIEW_FORMAT", hide_env_values = true, value_name = "FORMAT")]
