@@ -33,31 +33,30 @@ pub(crate) struct OpenAlert {
     pub(crate) explanation: AlertExplanation,
 }
 
-/// An alert's summary, cause and advice as of the last epoch. Watchers up to 0.2.0 don't send these fields.
+/// An alert's summary, cause and advice as of the last epoch. A watcher omits them for some alerts,
+/// to keep its reply small.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AlertExplanation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) summary: Option<String>,
-    /// For an alert about a whole group: the summary without its reasons. Watchers up to 0.3.0 do not send
-    /// it.
+    /// For an alert about a whole group: the summary without its reasons.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) headline: Option<String>,
-    /// The title of the status page while this is the worst alert. Watchers up to 0.3.0 do not send it.
+    /// The title of the status page while this is the worst alert.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) page: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<Cause>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) advice: Vec<Advice>,
-    /// The caution in `page`, for the first line of `check`. Watchers up to 1.0.2 do not send it.
+    /// The caution in `page`, for the first line of `check`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) caution: Option<Caution>,
     /// The IDs of the peers that are responsible for a group-level alert.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) peers: Vec<String>,
-    /// Whether offline peers may only be cut off, and still serve clients in their own cluster. Watchers up
-    /// to 0.7.0 do not send it.
+    /// Whether offline peers may only be cut off, and still serve clients in their own cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_impact_local: bool,
 }

@@ -22,8 +22,7 @@ const GROUPS_MAX: usize = 1_000;
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct WatcherReport {
     pub(crate) alerts: Vec<OpenAlert>,
-    /// The groups that the watcher knows. Watchers up to 0.5.0 omit this field, so only their alerts name
-    /// groups.
+    /// The groups that the watcher knows.
     #[serde(default)]
     pub(crate) groups: Vec<KnownGroup>,
     /// How the groups were renamed by [`Self::named_as_in`].
@@ -38,8 +37,7 @@ pub(crate) struct KnownGroup {
     pub(crate) domain: Name,
     /// How many peers responded to the watcher's last poll.
     pub(crate) answering: u64,
-    /// The group's servers, if none of them responded to the last poll. Watchers up to 0.8.0 do not send
-    /// this.
+    /// The group's servers, if none of them responded to the last poll.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unreachable: Option<Site>,
     /// Absent if the watcher keeps no inventory.

@@ -20,8 +20,7 @@ const GATES_MAX: usize = 64;
 /// A summary of one `ok-to-stop` result.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct GateReport {
-    /// The keys of the meta groups that the report covers. There is normally one, but release 0.3.0 sends a
-    /// single report for all groups.
+    /// The keys of the meta groups that the report covers. `ok-to-stop` sends one report for each group.
     pub(crate) groups: Vec<Name>,
     /// A hash of the command's flags. Different flags give different results, so their reports are kept
     /// apart.

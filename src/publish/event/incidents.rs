@@ -197,7 +197,7 @@ pub struct Missed {
 pub enum OtherSender {
     /// Watchers of another system. One system's heartbeats never resolve the other's incidents.
     System {
-        /// The system whose heartbeats started later; `None` for older watchers, which send no system ID.
+        /// The system whose heartbeats started later; `None` if its watchers have no system ID yet.
         system: Option<String>,
         /// The system whose heartbeats started first.
         other: Option<String>,
@@ -376,10 +376,6 @@ impl Incidents {
         system.record_delay(instance, &heartbeat.timestamp, now);
         let competitor =
             competitor.map(|competitor| OtherSender::Watcher { names: [competitor, name.clone()] });
-        if heartbeat.groups.iter().any(|group| group.leader.is_some()) {
-            system.groups = heartbeat.groups.iter().take(LIST_MAX).cloned().collect();
-        }
-        self.match_unnamed_system();
         let renamed = self.follow_renaming(|system| system.quiet);
         back |= renamed.is_some();
         for alias in aliases.cloned().map(Some) {

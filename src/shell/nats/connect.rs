@@ -16,7 +16,6 @@ use tokio::time::{sleep, timeout};
 
 mod account;
 mod advertised;
-mod client_versions;
 mod credential_source;
 mod diagnose;
 mod dial;

@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 32 << 10;
 const FLUSH_MAX: Duration = Duration::from_millis(250);
 
 /// Returns the subject on which `ok-to-stop` sends its results to the watchers. The permissions for
-/// `<prefix>.watcher.*` already cover it, and 0.2.0 watchers ignore it because its last token starts with
+/// `<prefix>.watcher.*` already cover it, and the election ignores it because its last token starts with
 /// `inventory`.
 fn subject(prefix: &str) -> String {
     format!("{prefix}.watcher.inventory-gate")

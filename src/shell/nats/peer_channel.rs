@@ -30,6 +30,7 @@ use crate::shell::clock::Clock;
 use crate::watcher::daemon::Wake;
 use crate::watcher::election::{Audience, MESSAGE_VERSION, PeerMessage};
 pub(crate) use roster::Roster;
+use roster::RosterFields;
 
 /// How many messages from watchers may be queued for the main loop. Further ones are dropped and counted,
 /// which is safe because later messages repeat their content.
@@ -94,7 +95,7 @@ impl PeerChannel {
             echoed,
             dropped: dropped.clone(),
         };
-        let sender = PeerSender { client, clock, subjects, echoes, roster: roster.clone() };
+        let sender = PeerSender { client, clock, subjects, echoes };
         let mut tasks = JoinSet::new();
         // Subscribe before anything is sent, so that we receive the echo of our first message.
         let subscribed = peer_receiver.subscribe(false).await;
@@ -326,7 +327,6 @@ fn other_version(payload: &[u8]) -> Option<String> {
 /// Sends messages to the other watchers.
 #[derive(Clone)]
 struct PeerSender {
-    roster: Roster,
     client: Client,
     clock: Clock,
     subjects: Subjects,
@@ -394,10 +394,7 @@ impl PeerSender {
         };
         message.sent_ns = self.clock.now().steady_ns();
         message.server = bounded_server_name(self.client.server_info().server_name);
-        match serde_json::to_vec(&Extended {
-            base: &message,
-            extra_fields: self.roster.extra_fields(&message),
-        }) {
+        match serde_json::to_vec(&Extended { base: &message, extra_fields: RosterFields::of(&message) }) {
             Ok(bytes) => {
                 let sent = self.client.publish(subject.clone(), bytes.into()).await;
                 sent.is_ok().then_some(message.sent_ns)

@@ -32,22 +32,9 @@ impl Incidents {
         quiet.then_some((from, promised))
     }
 
-    /// Matches old watchers, which send no system ID, to the system that reports the same meta groups. Old
-    /// and new versions can't coordinate, so one watcher of each version is active during a rolling upgrade.
-    pub(super) fn match_unnamed_system(&mut self) {
-        let Some(nameless) = self.systems.get(&None) else { return };
-        let same = self.systems.iter().filter(|(_, system)| system.has_same_groups(nameless));
-        let same: Vec<String> = same.filter_map(|(id, _)| id.clone()).collect();
-        if let ([twin], Some(nameless)) = (&same[..], self.systems.get_mut(&None)) {
-            // These are the same system, so don't warn that two systems publish on the same subjects.
-            (nameless.twin, nameless.reported) = (Some(twin.clone()), true);
-            self.systems.entry(Some(twin.clone())).and_modify(|named| named.reported = true);
-        }
-    }
-
-    /// Merges two tracked systems if an upgrade or downgrade explains them: heartbeats without a system ID
-    /// stopped just as heartbeats with an ID started, or the other way round.
-    pub(super) fn follow_upgrades(&mut self, now: Duration) {
+    /// Merges two tracked systems if heartbeats without a system ID stopped just as heartbeats with an ID
+    /// started, or the other way round. A watcher without saved state has no ID until it sees a meta group.
+    pub(super) fn follow_unnamed(&mut self, now: Duration) {
         let overdue: Vec<_> = self.systems.iter().filter(|(_, system)| now >= system.quiet_at()).collect();
         let mut same = None;
         for (old, system) in overdue {

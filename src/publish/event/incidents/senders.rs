@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::delay::DeliveryDelay;
 use crate::base::rules::UNSHOWN_MAX;
 use crate::decide::alert::State;
-use crate::publish::event::EventGroup;
 use crate::publish::event::heartbeat::{BLIND_MAX, Heartbeat, Status};
 
 /// The maximum number of tracked watchers per system.
@@ -43,11 +42,6 @@ pub(super) struct System {
     pub(super) reported: bool,
     /// The system ID and the aliases in the last heartbeat.
     pub(super) ids: BTreeSet<String>,
-    /// The groups in the last heartbeat that showed a meta leader.
-    pub(super) groups: Vec<EventGroup>,
-    /// Set only for older watchers, which send no system ID: the ID of a system that reports the same meta
-    /// groups, and is therefore assumed to be the same system.
-    pub(super) twin: Option<String>,
     recent_gaps: VecDeque<Duration>,
     /// The heartbeat interval, initially as announced in the first heartbeat. It changes only when two
     /// consecutive heartbeats announce the same new value.
@@ -63,7 +57,6 @@ pub(super) struct System {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedSystem {
     ids: BTreeSet<String>,
-    twin: Option<String>,
     promised: Duration,
 }
 
@@ -92,8 +85,6 @@ impl System {
             quiet: false,
             reported: false,
             ids: BTreeSet::new(),
-            groups: Vec::new(),
-            twin: None,
             recent_gaps: VecDeque::new(),
             promised,
             last_announced_interval: None,
@@ -103,29 +94,15 @@ impl System {
     }
 
     pub(super) fn save(&self) -> SavedSystem {
-        SavedSystem { ids: self.ids.clone(), twin: self.twin.clone(), promised: self.promised }
+        SavedSystem { ids: self.ids.clone(), promised: self.promised }
     }
 
-    pub(super) fn restore(SavedSystem { ids, twin, promised }: SavedSystem) -> Self {
+    pub(super) fn restore(SavedSystem { ids, promised }: SavedSystem) -> Self {
         Self {
             ids,
-            twin,
             last_announced_interval: Some(promised),
             ..Self::new(Duration::ZERO, promised.max(FIRST_HEARTBEAT_TIMEOUT / 4))
         }
-    }
-
-    /// Whether two systems report the same meta groups. Cluster names repeat between systems, so the leaders
-    /// must match too, unless one system went silent before the other started.
-    pub(super) fn has_same_groups(&self, other: &Self) -> bool {
-        let in_turn = self.began > other.last || other.began > self.last;
-        let is_same = |(one, two): (&EventGroup, &EventGroup)| {
-            (&one.domain, &one.clusters, one.size) == (&two.domain, &two.clusters, two.size)
-                && (one.leader == two.leader || (in_turn && (self.quiet || other.quiet)))
-        };
-        !self.groups.is_empty()
-            && self.groups.len() == other.groups.len()
-            && self.groups.iter().zip(&other.groups).all(is_same)
     }
 
     /// How long to wait for a heartbeat before it is overdue.
@@ -167,13 +144,10 @@ impl System {
     }
 
     /// Whether this system is the silent system `other` under a new ID: the two share an ID or alias, and
-    /// this system started when `other` stopped. Their heartbeats may overlap briefly during a takeover, or
-    /// throughout a rolling upgrade from a version without system IDs (see `twin`).
+    /// this system started when `other` stopped. Their heartbeats may overlap briefly during a takeover.
     pub(super) fn continues(&self, other: &Self) -> bool {
         let began_then = self.began.saturating_add(other.timeout()) >= other.last;
-        let names = |one: &Self, two: &Self| one.twin.as_ref().is_some_and(|twin| two.ids.contains(twin));
-        let are_twins = names(self, other) || names(other, self);
-        !self.quiet && (are_twins || (began_then && !self.ids.is_disjoint(&other.ids)))
+        !self.quiet && began_then && !self.ids.is_disjoint(&other.ids)
     }
 
     /// Adopts the heartbeat interval of `other`, which is this system under its former ID. Otherwise a single

@@ -84,7 +84,7 @@ impl Incidents {
             return vec![Quiet { system: None, since: None, duration: now }];
         }
         while self.follow_renaming(|system| !system.quiet && now >= system.quiet_at()).is_some() {}
-        self.follow_upgrades(now);
+        self.follow_unnamed(now);
         let overdue = |system: &&mut System| !system.quiet && now >= system.quiet_at();
         let mut quiet = Vec::new();
         for (id, system) in &mut self.systems {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use async_nats::rustls::{AlertDescription, CertificateError, Error as TlsError};
 use async_nats::{ConnectError, ConnectErrorKind, ServerAddr, ServerError};
 
-use super::client_versions::is_tls_not_offered;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::millis;
 use crate::shell::failure::{Failure, FailureKind};
@@ -66,7 +65,8 @@ fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error:
         ConnectErrorKind::Dns => {
             unreachable(format!("{url}: the host cannot be resolved"), "check the host name and DNS")
         }
-        _ if is_tls_not_offered(error) => {
+        // The client reports only as text that the server's `INFO` offers no TLS.
+        ConnectErrorKind::Tls if error.to_string().contains("does not offer it") => {
             Failure::new(FailureKind::Tls, format!("{url}: the server does not offer TLS"), PLAIN_HINT)
         }
         _ => {

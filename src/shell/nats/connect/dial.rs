@@ -15,7 +15,7 @@ use super::greeting::KnownSystem;
 use super::lookup::{ResolvedNames, look_up};
 use super::servers_file::ServersFile;
 use super::tls_policy::TlsPolicy;
-use super::{RESPONSE_TIMEOUT, client_versions, diagnose, tls};
+use super::{RESPONSE_TIMEOUT, diagnose, tls};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 
@@ -209,7 +209,13 @@ impl Dialer {
         if tls.first {
             options = options.tls_first();
         }
-        client_versions::require_tls(options, self.config.requires_tls_everywhere())
+        // Passing a TLS configuration requires TLS, unless we leave that to each server and its URL.
+        options = if self.config.requires_tls_everywhere() {
+            options.require_tls(true)
+        } else {
+            options.tls_optional()
+        };
+        options
             .custom_inbox_prefix(self.config.inbox())
             .connection_timeout(self.limit)
             // We add discovered servers to the pool ourselves, because the client forgets those that are no

@@ -1,10 +1,9 @@
 //! Discovers servers that join the cluster after we have connected. Without this, a watcher that connected to
 //! the first server to start would have no server to fail over to.
 //!
-//! Servers announce new addresses in `INFO` updates. async-nats discards those before 0.53, and since then
-//! doesn't report when one arrives or whether it was encrypted. A second connection therefore authenticates,
-//! subscribes to nothing, and reads only those updates. Reconnecting periodically instead would fill the
-//! servers' logs and load their auth callouts.
+//! Servers announce new addresses in `INFO` updates. async-nats doesn't report when one arrives or whether it
+//! was encrypted. A second connection therefore authenticates, subscribes to nothing, and reads only those
+//! updates. Reconnecting periodically instead would fill the servers' logs and load their auth callouts.
 
 use std::io;
 use std::net::SocketAddr;

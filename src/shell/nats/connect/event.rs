@@ -314,7 +314,8 @@ impl ConnectionMonitor {
         // an ordinary connection failure.
         self.state.reconnect_failed.notify_one();
         if !self.state.has_logged_failure.swap(true, Ordering::Relaxed) {
-            let reason = super::client_versions::without_api_advice(reason);
+            // The client appends advice to call a method such as `tls_optional()`, which our users cannot follow.
+            let reason = reason.split_once("; tls_").map_or(reason, |(reason, _)| reason);
             tracing::warn!(server = url(server), reason, "{}still not connected", self.role.prefix());
         }
     }

@@ -2,9 +2,7 @@
 //! status.
 //!
 //! A reserve watcher doesn't poll, so it requests the status on `<prefix>.watcher.page`, which needs no
-//! additional permission. Watchers of older releases, recognizable by sending no host name, would count that
-//! request as an invalid message. The active watcher therefore offers its status only while none of them
-//! subscribes to the subject.
+//! additional permission.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -45,6 +43,16 @@ pub(super) struct RosterFields {
     page: bool,
 }
 
+impl RosterFields {
+    /// Returns the fields to add to our own message.
+    pub(super) fn of(message: &PeerMessage) -> Self {
+        if message.chunk.is_some() {
+            return Self::default();
+        }
+        Self { host: Some(HOST.clone()), page: message.role == Role::Active }
+    }
+}
+
 /// The watchers that have sent a message recently, including this one.
 #[derive(Clone, Debug)]
 pub(crate) struct Roster {
@@ -82,17 +90,6 @@ impl Roster {
         let (mut known, now) = (self.lock(), self.clock.now());
         known.watchers.retain(|_, entry| !now.has_reached(entry.until));
         known
-    }
-
-    /// Returns the fields to add to a message for other watchers: our host name, and whether we serve status
-    /// page data.
-    pub(super) fn extra_fields(&self, message: &PeerMessage) -> RosterFields {
-        if message.chunk.is_some() {
-            return RosterFields::default();
-        }
-        let is_old_elector = |entry: &Entry| entry.watcher.host.is_none() && entry.role != Role::Reserve;
-        let page = !self.current().watchers.values().any(is_old_elector) && message.role == Role::Active;
-        RosterFields { host: Some(HOST.clone()), page }
     }
 
     /// Adds or updates a message's sender in the list of known watchers, or removes it if it is shutting

@@ -18,7 +18,7 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
 /// look like a recovery.
 const HELD_FOR: Duration = Duration::from_secs(10);
 
-/// The reply on `<prefix>.alerts`. Watchers up to 0.5.0 send only the alerts.
+/// The reply on `<prefix>.alerts`.
 #[derive(Default, Deserialize)]
 struct Reply {
     #[serde(flatten)]
