@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use percent_encoding::percent_decode_str;
 
 use super::shown::{is_plain_path, shown_path, shown_variable};
 use crate::shell::failure::{Failure, FailureKind};
@@ -268,18 +269,9 @@ fn decode_data(rest: &str) -> Option<String> {
 
 /// Decodes `%2F` to `/`; `None` if a `%` is not followed by two hexadecimal digits.
 pub(super) fn percent_decode(text: &str) -> Option<Vec<u8>> {
-    let mut bytes = text.bytes();
-    let mut out = Vec::with_capacity(text.len());
-    while let Some(byte) = bytes.next() {
-        if byte == b'%' {
-            let digit = |byte: Option<u8>| char::from(byte?).to_digit(16);
-            let (high, low) = (digit(bytes.next())?, digit(bytes.next())?);
-            out.push(u8::try_from(high * 16 + low).ok()?);
-        } else {
-            out.push(byte);
-        }
-    }
-    Some(out)
+    // Reject a stray `%`, because it shows that the text isn't encoded, and decoding the rest could change a secret.
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    text.split('%').skip(1).all(is_escape).then(|| percent_decode_str(text).collect())
 }
 
 /// Expands `~` at the start and `$VAR` anywhere. A variable that is not set is an error, because the path

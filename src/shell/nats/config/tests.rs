@@ -409,6 +409,14 @@ fn secrets_are_read_from_env_file_and_data_uris() {
 }
 
 #[test]
+fn stray_percent_sign_is_rejected() {
+    assert_eq!(secret::percent_decode("%25%2f+é"), Some("%/+é".into()));
+    for text in ["%", "a%2", "%2g", "%%41", "%41%é", "%+1"] {
+        assert_eq!(secret::percent_decode(text), None, "{text}");
+    }
+}
+
+#[test]
 fn config_errors_have_hints_and_hide_secrets() {
     let home = home();
     context(home.path(), "prod", "{}", false);
