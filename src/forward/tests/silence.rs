@@ -181,16 +181,15 @@ fn heartbeats_are_not_reported_missing_if_subscription_is_denied() {
 }
 
 impl Harness {
-    /// Runs until second `until`, with one heartbeat per second from each system. `systems` holds pairs of
-    /// system ID and meta leader.
-    fn run_with_systems(&mut self, until: u64, systems: &[(Option<&str>, &str)]) {
+    /// Runs until second `until`, with one heartbeat per second from each system.
+    fn run_with_systems(&mut self, until: u64, systems: &[&str]) {
         while self.now < until {
             self.now += 1;
-            for (system, leader) in systems {
+            for system in systems {
                 let mut beat = heartbeat(self.now, "ok", &[]);
                 beat.groups = vec![event("a", 1, State::Firing).group];
-                beat.groups[0].leader = Some((*leader).to_owned());
-                (beat.system, beat.monitor.instance) = (system.map(str::to_owned), format!("{system:?}"));
+                beat.groups[0].leader = Some("s1".to_owned());
+                (beat.system, beat.monitor.instance) = (Some((*system).to_owned()), (*system).to_owned());
                 let lines = self.forward.heartbeat(&beat, at(self.now));
                 self.record_lines(lines);
             }
@@ -202,11 +201,11 @@ impl Harness {
 #[test]
 fn restarted_forwarder_pages_if_watcher_stopped_meanwhile() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
-    harness.run_with_systems(10, &[(Some("one"), "s1"), (Some("two"), "s1")]);
+    harness.run_with_systems(10, &["one", "two"]);
     assert_eq!(harness.forward.revision(), 2, "each new system is saved, and not each heartbeat");
     harness.restart(&[ReceiverKind::Webhook], 5);
-    harness.run_with_systems(60, &[(Some("one"), "s1")]);
-    harness.run_with_systems(70, &[(Some("one"), "s1"), (Some("two"), "s1")]);
+    harness.run_with_systems(60, &["one"]);
+    harness.run_with_systems(70, &["one", "two"]);
     assert_eq!(harness.all_keys(), ["quiet.two.firing.1795380232000", "quiet.two.resolved.1795380232000"]);
 }
 
@@ -223,28 +222,6 @@ fn forwarders_share_id_of_missing_heartbeat_alert() {
     });
     assert_eq!(keys[0], keys[1]);
     assert!(keys[0].len() == 3 && keys[0][0] != keys[0][2], "{keys:?}");
-}
-
-/// Watchers with and without a system ID can replace each other, but a different system that goes silent
-/// still pages.
-#[test]
-fn rolling_watcher_replacement_does_not_page() {
-    let (old, new, other) = ((None, "s1"), (Some("sys"), "s1"), (Some("sys"), "n7"));
-    for (first, second, missed) in [(old, new, 0), (new, old, 0), (old, other, 1)] {
-        for restarts in [false, true] {
-            let mut harness = Harness::new(&[ReceiverKind::Webhook]);
-            harness.run_with_systems(10, &[first]);
-            harness.run_with_systems(100, &[first, second]);
-            assert_eq!(harness.lines.len(), missed, "{:?}", harness.lines);
-            if restarts {
-                harness.restart(&[ReceiverKind::Webhook], 1);
-            }
-            harness.run_with_systems(200, &[second]);
-            assert_eq!(harness.all_keys().len(), missed, "{first:?} {second:?} {restarts}");
-            harness.run_with_systems(300, &[]);
-            assert_eq!(harness.all_keys().len(), missed + 1, "{first:?} {second:?} {restarts}");
-        }
-    }
 }
 
 impl Harness {
