@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use http_body_util::Either;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -30,7 +31,7 @@ use crate::present::status::vitals::Vitals;
 use crate::present::status_document::StatusDocument;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
-use body::{ResponseBody, StatusSnapshot};
+use body::StatusSnapshot;
 use connections::{Connections, IsLive};
 use routes::Site;
 use stream::WriteTimeoutStream;
@@ -181,7 +182,7 @@ async fn connection(stream: TcpStream, peer: IpAddr, site: Arc<Site>, live: IsLi
     let io = TokioIo::new(WriteTimeoutStream::new(stream, WRITE_TIME));
     let service = service_fn(|request| {
         let response = site.response(&request, peer);
-        live.fetch_or(matches!(response.body(), ResponseBody::Events(_)), Ordering::Relaxed);
+        live.fetch_or(matches!(response.body(), Either::Right(_)), Ordering::Relaxed);
         async move { Ok::<_, std::convert::Infallible>(response) }
     });
     let served = http1::Builder::new()

@@ -1,15 +1,15 @@
 //! HTTP response bodies: fixed content, or a stream of server-sent events.
 
 use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::body::{Body, Frame, SizeHint};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use futures_util::stream::{self, BoxStream, StreamExt};
+use http_body_util::{Either, Full, StreamBody};
+use hyper::body::Frame;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::{sleep, timeout};
 
 use crate::base::rejection::Rejection;
 use crate::present::report::exposition::Format;
@@ -22,6 +22,10 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const STREAM_MAX: Duration = Duration::from_secs(3_600);
 /// Tells a browser to wait 2,000 ms before it reconnects.
 const RETRY: &str = "retry: 2000\n\n";
+
+/// A complete body, or a stream of server-sent events.
+pub(super) type ResponseBody =
+    Either<Full<Bytes>, StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>;
 
 /// The watcher's status after one poll. It is rendered as JSON, as a server-sent event and as metrics on
 /// first use, and each form is cached.
@@ -81,74 +85,21 @@ impl StatusSnapshot {
     }
 }
 
-#[derive(Debug)]
-pub(super) enum ResponseBody {
-    /// A complete body.
-    Full(Option<Bytes>),
-    /// A stream of status updates, encoded as server-sent events.
-    Events(mpsc::Receiver<Bytes>),
-}
-
-impl ResponseBody {
-    /// Streams status snapshots as server-sent events. At most one snapshot is queued per client, so a slow
-    /// client skips intermediate updates.
-    pub(super) fn events(
-        mut snapshots: watch::Receiver<Arc<StatusSnapshot>>,
-        permit: OwnedSemaphorePermit,
-    ) -> Self {
-        let (sender, receiver) = mpsc::channel(1);
-        tokio::spawn(async move {
-            #[expect(clippy::disallowed_methods, reason = "a timer of the shell, not a time of the core")]
-            let until = Instant::now() + STREAM_MAX;
-            if sender.send(RETRY.into()).await.is_err() {
-                return;
-            }
-            snapshots.mark_changed();
-            loop {
-                let update = tokio::select! {
-                    () = sender.closed() => break,
-                    () = sleep_until(until) => break,
-                    update = timeout(KEEPALIVE_INTERVAL, snapshots.changed()) => update,
-                };
-                let event = match update {
-                    Ok(Ok(())) => snapshots.borrow_and_update().event(),
-                    Ok(Err(_)) => break,
-                    Err(_) => Bytes::from_static(b": still here\n\n"),
-                };
-                if sender.send(event).await.is_err() {
-                    break;
-                }
-            }
-            drop(permit);
-        });
-        Self::Events(receiver)
-    }
-}
-
-impl Body for ResponseBody {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        match self.get_mut() {
-            Self::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
-            Self::Events(events) => {
-                events.poll_recv(context).map(|event| event.map(|bytes| Ok(Frame::data(bytes))))
-            }
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        matches!(self, Self::Full(None))
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Self::Full(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
-            Self::Events(_) => SizeHint::default(),
-        }
-    }
+/// Streams status snapshots as server-sent events. The next snapshot is taken only when the connection has room
+/// for it, so a slow client skips intermediate updates. All clients share one copy of each event.
+pub(super) fn events(
+    mut snapshots: watch::Receiver<Arc<StatusSnapshot>>,
+    permit: OwnedSemaphorePermit,
+) -> ResponseBody {
+    snapshots.mark_changed();
+    let updates = stream::unfold((snapshots, permit), async |(mut snapshots, permit)| {
+        let event = match timeout(KEEPALIVE_INTERVAL, snapshots.changed()).await {
+            Ok(Ok(())) => snapshots.borrow_and_update().event(),
+            Ok(Err(_)) => return None,
+            Err(_) => Bytes::from_static(b": still here\n\n"),
+        };
+        Some((event, (snapshots, permit)))
+    });
+    let events = stream::iter([RETRY.into()]).chain(updates).take_until(sleep(STREAM_MAX));
+    Either::Right(StreamBody::new(events.map(|event| Ok(Frame::data(event))).boxed()))
 }

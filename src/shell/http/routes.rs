@@ -7,12 +7,13 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use http_body_util::{Either, Full};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Version};
 use sha2::{Digest, Sha256};
 use tokio::sync::{Semaphore, watch};
 
-use super::body::{ResponseBody, StatusSnapshot};
+use super::body::{self, ResponseBody, StatusSnapshot};
 use crate::base::stamp::Stamp;
 use crate::present::report::exposition::Format;
 use crate::present::status::vitals::{self, Vitals};
@@ -127,8 +128,8 @@ impl Site {
             Method::GET => (route.response)(self, request.headers()),
             Method::HEAD => {
                 let mut response = (route.response)(self, request.headers());
-                if matches!(response.body(), ResponseBody::Events(_)) {
-                    *response.body_mut() = ResponseBody::Full(None);
+                if matches!(response.body(), Either::Right(_)) {
+                    *response.body_mut() = Either::Left(Full::default());
                 }
                 response
             }
@@ -183,7 +184,7 @@ impl Site {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("5"));
             return response;
         };
-        let mut response = Response::new(ResponseBody::events(self.snapshots.clone(), permit));
+        let mut response = Response::new(body::events(self.snapshots.clone(), permit));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
         response
     }
@@ -212,7 +213,7 @@ fn full_response(
     content_type: &'static str,
     body: impl Into<Bytes>,
 ) -> Response<ResponseBody> {
-    let mut response = Response::new(ResponseBody::Full(Some(body.into())));
+    let mut response = Response::new(Either::Left(Full::new(body.into())));
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
