@@ -90,13 +90,13 @@ pub struct RunConfig {
 /// has none of the server addresses with which it last ran.
 pub(crate) async fn watch(
     config: &ConnectConfig,
-    run: RunConfig,
+    run: &RunConfig,
     has_new_addresses: bool,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     tokio::pin!(shutdown);
     let clock = Clock::new();
-    let RunConfig { settings, state, alerts, record, rotation, page, notify, .. } = run;
+    let RunConfig { settings, state, alerts, record, rotation, page, notify, .. } = run.clone();
     let mut service_manager = ServiceManager::open(notify.as_ref());
     let mut page = StatusPage::start(page)?;
     let interval = settings.rules.interval;
@@ -123,19 +123,7 @@ pub(crate) async fn watch(
     let shared = alerts.is_none();
     let (prefix, instance) = (settings.prefix.clone(), settings.monitor.instance.clone());
     let (client, inbox_prefix) = (poller.collector.client().clone(), config.inbox_prefix.clone());
-    let watcher = Config {
-        settings,
-        system: run.system,
-        mode: run.mode,
-        shared,
-        timeout: config.timeout,
-        persistent: writer.is_some(),
-        peer_limit: client.server_info().max_payload,
-        planned_grace: run.planned_grace,
-        inventory: run.inventory,
-        retired: run.retired,
-        has_new_addresses,
-    };
+    let watcher = daemon_config(run, config, &client, writer.is_some(), has_new_addresses);
     let daemon = Daemon::start(watcher, held.flatten(), aux_states, clock.now());
     let alert_connection = connection_of(alerts, &client, interval, &poller);
     let (published, publications) = mpsc::channel(REPORTS_MAX);
@@ -169,6 +157,29 @@ pub(crate) async fn watch(
         driver.peers.receive_heartbeats(client);
     }
     run_and_stop(driver, task, shutdown).await
+}
+
+/// Returns the settings of the state machine, some of which are known only once `client` has connected.
+fn daemon_config(
+    run: &RunConfig,
+    config: &ConnectConfig,
+    client: &Client,
+    persistent: bool,
+    has_new_addresses: bool,
+) -> Config {
+    Config {
+        settings: run.settings.clone(),
+        system: run.system.clone(),
+        mode: run.mode,
+        shared: run.alerts.is_none(),
+        timeout: config.timeout,
+        persistent,
+        peer_limit: client.server_info().max_payload,
+        planned_grace: run.planned_grace,
+        inventory: run.inventory,
+        retired: run.retired.clone(),
+        has_new_addresses,
+    }
 }
 
 /// Runs the watcher until it is shut down or fails. Then stops polling, and waits for pending writes to

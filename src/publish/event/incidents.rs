@@ -27,7 +27,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::heartbeat::{ActiveIncident, Heartbeat, Status};
-use super::{AlertEvent, EventEpoch, LIST_MAX, SEQ_MAX};
+use super::{AlertEvent, EventEpoch, SEQ_MAX};
 use crate::base::code;
 use crate::decide::alert::State;
 use crate::decide::check::Severity;

@@ -105,7 +105,7 @@ pub(super) fn run(args: &RunArgs, invocation: &Invocation<'_>) -> Result<(), Fai
     });
     block_on(async {
         record::reopen_on_hangup(&config.rotation, config.record.is_some());
-        daemon::watch(&connection, config, has_new_addresses, stop_signal()).await
+        daemon::watch(&connection, &config, has_new_addresses, stop_signal()).await
     })
 }
 
