@@ -80,9 +80,8 @@ use std::time::Duration;
 
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, parse_wall_ns};
-use crate::decide::alert::State;
-use crate::publish::event::incidents::{Incidents, Missed, Novelty};
-use crate::publish::event::{AlertEvent, Heartbeat};
+use crate::message::incidents::{Incidents, Missed, Novelty};
+use crate::message::{Event, Heartbeat, State};
 use crate::watcher::daemon::Line;
 use answer::Answer;
 use audience::Relevance;
@@ -260,7 +259,7 @@ impl Forward {
     }
 
     /// Handles a received alert event. `raw` is its original payload.
-    pub(crate) fn handle_event(&mut self, event: &AlertEvent, raw: &str, now: Stamp) -> Vec<Line> {
+    pub(crate) fn handle_event(&mut self, event: &Event, raw: &str, now: Stamp) -> Vec<Line> {
         // If a peer recovers before its replicas have caught up, a second resolved event reports the catch-up.
         // Ignore that event if the incident is open: a watcher that is partitioned again may publish it while
         // the peer is offline for everyone else.
@@ -273,8 +272,8 @@ impl Forward {
         lines
     }
 
-    fn arrival_of(&self, event: &AlertEvent, now: Stamp) -> Arrival {
-        let AlertEvent { system, monitor, timestamp, .. } = event;
+    fn arrival_of(&self, event: &Event, now: Stamp) -> Arrival {
+        let Event { system, monitor, timestamp, .. } = event;
         if self.incidents.is_late(system, &monitor.instance, timestamp, now.since(self.started)) {
             Arrival::Late
         } else if self.incidents.missed_start_of(event) {
@@ -284,7 +283,7 @@ impl Forward {
         }
     }
 
-    fn deduplicate(&mut self, event: &AlertEvent, raw: &str, arrival: Arrival, now: Stamp) -> Vec<Line> {
+    fn deduplicate(&mut self, event: &Event, raw: &str, arrival: Arrival, now: Stamp) -> Vec<Line> {
         let before = match self.incidents.event(event, now.since(self.started)) {
             Novelty::News { before } => before,
             Novelty::Duplicate => return Vec::new(),

@@ -55,56 +55,70 @@
 //! }
 //! ```
 //!
-//! The other modules implement the watcher. For a map of them, see `docs/internals/architecture.md` in the
-//! repository.
+//! The other modules have what the examples use to run the checks on a recording, and to run the commands.
 
 #![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports, reason = "only the commands use all"))]
 
-// Each layer imports only from the layers that are declared before it. The hidden modules stay public for
-// backward compatibility, but subscribers and offline analysis don't need them.
+// The layers, each of which imports only from those before it. `docs/internals/architecture.md` maps them.
 mod base;
-#[doc(hidden)]
-pub use base::rare;
-pub use base::{name, rules, stamp};
+
+mod message;
 
 mod observe;
-#[doc(hidden)]
-pub use observe::wire;
-pub use observe::{epoch, view};
 
 mod decide;
-#[doc(hidden)]
-pub use decide::cadence;
-pub use decide::{advice, alert, check, diagnosis};
 
 mod publish;
-#[doc(hidden)]
-pub use publish::outbox;
-pub use publish::{event, replicated_state, subscriber, system};
 
 pub mod pipeline;
 
 mod input;
-pub use input::recording;
 
 mod present;
-#[doc(hidden)]
-pub use present::{report, screen, status};
 
 mod watcher;
-#[doc(hidden)]
-pub use watcher::{daemon, election};
 
-#[doc(hidden)]
-pub mod forward;
+mod forward;
 
-#[doc(hidden)]
-pub mod doctor;
+mod doctor;
 
-/// All I/O, including async code and clocks.
 #[cfg(feature = "shell")]
-#[doc(hidden)]
 pub mod shell;
+
+pub mod subscriber;
+
+/// When alerts resolve, reopen and repeat.
+pub mod alert {
+    pub use crate::decide::alert::AlertRules;
+}
+
+/// The sender and the subjects of events.
+pub mod event {
+    pub use crate::message::{Monitor, PREFIX};
+    pub use crate::publish::event::Outgoing;
+
+    /// Keeps a subscriber's list of open incidents correct, from events and heartbeats.
+    pub mod incidents {
+        pub use crate::message::incidents::{
+            Incidents, Learned, Missed, Novelty, OtherSender, Quiet, SavedIncidents,
+        };
+    }
+}
+
+/// Reads the recordings of `metawatch run --record`.
+pub mod recording {
+    pub use crate::input::recording::{BadLine, Item, Items, RecordedEpoch, RecordingClock, items};
+}
+
+/// The thresholds of the checks.
+pub mod rules {
+    pub use crate::base::rules::{Basis, Limits, Rules};
+}
+
+/// Points in time.
+pub mod stamp {
+    pub use crate::base::stamp::Stamp;
+}
 
 // These tests and the fuzz targets are compiled into the crate because they use private types. They share
 // `support` with the other tests, which refer to the crate as `metawatch`.

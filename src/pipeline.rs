@@ -12,11 +12,10 @@ use crate::base::name::Name;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::{
-    Alert, AlertRules, AlertTable, EpochCoverage, Identity, Reason, SavedAlert, State, SubjectInfo,
-    Transition,
+    Alert, AlertRules, AlertTable, EpochCoverage, Identity, SavedAlert, SubjectInfo, Transition,
 };
 use crate::decide::cadence::Cadence;
-use crate::decide::check::{self, CauseKind, Check, Finding, KnownAlerts, Verdict};
+use crate::decide::check::{self, Check, Finding, KnownAlerts, Verdict};
 use crate::decide::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::decide::health_requests::HealthRequests;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
@@ -24,6 +23,7 @@ use crate::decide::lost_data::describe_doubt;
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_explanations::WatcherExplanations;
 use crate::decide::watcher_report::KnownGroup;
+use crate::message::{CauseKind, Heartbeat, Monitor, Reason, State};
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::LastGateReports;
 use crate::observe::inventory::{Doubt, Inventories, is_too_large};
@@ -31,7 +31,7 @@ use crate::observe::view::{
     self, AlertedGroup, ClusterView, History, HistoryTimes, RemarkKind, RemarkScope, SavedHistory,
 };
 use crate::observe::wire::has_raftz;
-use crate::publish::event::{self, EventContext, Heartbeat, Monitor, Outgoing};
+use crate::publish::event::{self, EventContext, Outgoing};
 use crate::publish::replicated_state::ReplicatedState;
 use crate::publish::system::{KnownSystem, SystemId};
 

@@ -21,6 +21,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::name::printable;
+use crate::message::Advice;
 
 pub(crate) use caution::Caution;
 pub use group::{GroupCase, for_disagreement, for_group};
@@ -31,17 +32,6 @@ pub use peer::{PeerCase, for_peer};
 pub(crate) use probable_cause::{AdviceContext, for_finding};
 pub(crate) use removal::{keep_away, note_on_unlisted_minority, note_without_a_leader};
 pub(crate) use responders::Responders;
-
-/// One recommended step for the operator.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Advice {
-    /// What to do, as human-readable text.
-    #[serde(rename = "do")]
-    pub action: String,
-    /// The exact command, where there is one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub command: Option<String>,
-}
 
 impl Advice {
     /// Adds connection and credential flags to the command, if it is a `nats` CLI command.

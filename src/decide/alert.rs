@@ -29,8 +29,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
-use crate::decide::check::{self, CauseKind, Finding, Grounds, Impact, Severity, Verdict};
-use crate::decide::diagnosis::Diagnosis;
+use crate::decide::check::{self, Finding, Impact, Verdict};
+use crate::message::{CauseKind, Diagnosis, Grounds, Reason, Severity, State};
 use crate::observe::view::GroupView;
 
 pub(crate) use caught_up::ReplicaProgress;
@@ -59,59 +59,6 @@ impl Identity {
     pub fn of(finding: &Finding) -> Self {
         Self { check: finding.check, group: finding.group.clone(), peer: finding.peer }
     }
-}
-
-/// The state of an alert.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum State {
-    /// There is evidence of a fault, but it is not confirmed yet.
-    Suspected,
-    /// The fault is confirmed.
-    Firing,
-    /// The fault is over.
-    Resolved,
-}
-
-impl State {
-    /// Returns the name that is used in subjects and events.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Suspected => "suspected",
-            Self::Firing => "firing",
-            Self::Resolved => "resolved",
-        }
-    }
-}
-
-/// Why an event was sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Reason {
-    /// There is evidence of a fault, but it is not confirmed yet.
-    Suspected,
-    /// The servers reported the fault themselves.
-    Reported,
-    /// Two independent pieces of evidence confirmed the fault, or the peer is stuck.
-    Observed,
-    /// The alert is still open, and more is known about it.
-    Updated,
-    /// A server responded to a follow-up request.
-    Diagnosed,
-    /// The alert is still open; repeated for new subscribers.
-    Reminder,
-    /// There is positive evidence that the fault is over.
-    Recovered,
-    /// The peer was removed from the group.
-    Removed,
-    /// The fault was only suspected, and positive evidence has ruled it out.
-    Withdrawn,
-    /// No server has reported the peer or the group for a long time: the alert is closed without a confirmed
-    /// recovery.
-    Forgotten,
-    /// There were too many open alerts, most of them about this group: the alert is closed without a
-    /// confirmed recovery, to make room for one of another group.
-    Displaced,
 }
 
 /// When alerts resolve, reopen and repeat. The flags of `metawatch run` set these values.

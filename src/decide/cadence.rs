@@ -6,8 +6,9 @@ use std::time::Duration;
 use crate::base::code;
 use crate::base::name::PeerId;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::{AlertTable, Identity, State};
+use crate::decide::alert::{AlertTable, Identity};
 use crate::decide::check::{Finding, Verdict};
+use crate::message::State;
 use crate::observe::view::{ClusterView, Contact, GroupView, PeerView};
 
 /// Fast polling lasts at most this long after the last change of a verdict.
@@ -112,7 +113,7 @@ mod tests {
                 group: crate::base::name::Name::new("c"),
                 peer: None,
                 verdict: Verdict::Clear,
-                severity: crate::decide::check::Severity::Critical,
+                severity: crate::message::Severity::Critical,
                 measure: None,
                 problem: crate::base::rare::Rare::default(),
             };

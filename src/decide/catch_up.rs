@@ -8,57 +8,12 @@ use serde::{Deserialize, Serialize};
 use super::asset_text::{counted, some_names};
 use crate::base::name::printable;
 use crate::base::stamp::{between, human_duration, millis};
+use crate::message::{CatchUp, CatchUpState};
 use crate::observe::inventory::{Inventory, MessageLoss, Placement};
 use crate::observe::view::PeerView;
 
 /// A catch-up without progress for this long is stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(180);
-
-/// How far the stream replicas of a peer are behind the others.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct CatchUp {
-    /// The name of the peer.
-    pub peer: String,
-    /// `caught_up`, `catching_up`, `stalled` or `unknown`. The state is `unknown` if the peer has not listed
-    /// its streams since it returned, or is missing data that it is not catching up on.
-    #[schemars(with = "String")]
-    pub state: CatchUpState,
-    /// How many of the peer's streams are behind.
-    pub streams: u64,
-    /// How many messages the peer's replicas are behind in total.
-    pub messages: u64,
-    /// The progress, in percent of the largest backlog that was measured.
-    pub percent: u64,
-    /// How long none of the lagging streams has made progress, in milliseconds.
-    pub stalled_ms: u64,
-    /// The number of streams for which the peer has no complete replica and is not catching up.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lacking: Option<u64>,
-    /// Whether a stream on the peer has lost messages. META_109 reports the details.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub lost_messages: bool,
-    /// A short description of the streams that lost messages, such as `APP/LOGS and 2 more`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lost_streams: Option<String>,
-}
-
-/// Whether the replicas of a peer are still behind.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum CatchUpState {
-    /// No replica is behind.
-    CaughtUp,
-    /// Some replicas are behind, and are making progress.
-    CatchingUp,
-    /// Some replicas are behind, and have made no progress for minutes.
-    Stalled,
-    /// The state is unknown, or is a value from a later release.
-    #[default]
-    #[serde(other)]
-    Unknown,
-}
 
 impl CatchUp {
     /// Returns the state of a peer that has nothing to catch up.

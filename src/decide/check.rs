@@ -6,7 +6,6 @@
 
 mod announced;
 pub(crate) mod attribution;
-pub mod cause;
 pub(crate) mod clusters;
 mod finding;
 mod headline;
@@ -52,15 +51,15 @@ use serde::{Deserialize, Serialize};
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
+use crate::message::{Cause, CauseKind, Grounds, Measure, Severity, Unit};
 use crate::observe::gate_reports::LastGateReports;
 use crate::observe::inventory::{Inventories, TaskHealth};
 use crate::observe::view::{Answer, ClusterView, GroupView, History, PeerView};
 
 pub use announced::Announced;
 use announced::keep_announced;
-pub use cause::{Cause, CauseKind};
 pub(crate) use finding::PlannedStop;
-pub use finding::{Finding, Measure, Problem, Unit};
+pub use finding::{Finding, Problem};
 pub(crate) use headline::offline;
 pub(crate) use meta_006::{conclude_early, is_quorum_still_lost};
 pub(crate) use meta_107::broken_assets;
@@ -149,26 +148,6 @@ impl Check {
     }
 }
 
-/// The severity of an alert.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    /// The problem needs attention soon, but should not page anyone.
-    Warning,
-    /// One more failure can stop the whole JetStream API, or already has.
-    Critical,
-}
-
-impl Severity {
-    /// Returns the severity as it appears in events.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Warning => "warning",
-            Self::Critical => "critical",
-        }
-    }
-}
-
 /// The result of a check, from one epoch and what is remembered of earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -201,27 +180,6 @@ impl Verdict {
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
-    }
-}
-
-/// The basis of a fault: whether the servers reported it or metawatch observed it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Grounds {
-    /// The servers report the fault themselves.
-    Reported,
-    /// Two independent pieces of evidence confirm the fault, or the peer is stuck.
-    #[serde(other)]
-    Observed,
-}
-
-impl Grounds {
-    /// Returns the name that is used in events.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Reported => "reported",
-            Self::Observed => "observed",
-        }
     }
 }
 

@@ -16,7 +16,8 @@ use crate::base::code;
 use crate::base::name::{Name, PeerId, join_some};
 use crate::base::rules::LEADERLESS_MIN;
 use crate::base::stamp::human_duration;
-use crate::decide::check::{CauseKind, Finding, Witness};
+use crate::decide::check::{Finding, Witness};
+use crate::message::{CauseKind, Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, GroupView, HealthReport, HealthRequest, PeerView, label};
 use crate::observe::wire::health::{Health, META_WRITE_ERROR, Raft, Role, decode_healthz, decode_raftz};
 use crate::observe::wire::{Server, version};
@@ -42,53 +43,12 @@ const SEEN_LATELY: Duration = Duration::from_secs(3);
 /// `isStreamHealthy`).
 pub(crate) const HEALTH_ENABLED: &str = r#"{"js-enabled-only":true}"#;
 
-/// A server's response to a follow-up request about an alert.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub struct Diagnosis {
-    /// The server that responded, or several servers if their responses were the same.
-    pub server: String,
-    /// The request: `HEALTHZ` or `RAFTZ`.
-    pub asked: String,
-    /// The response, as a sentence without a period.
-    pub says: String,
-    /// The classification of the response, if it affects the advice.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::base::if_known")]
-    pub kind: Option<DiagnosisKind>,
-    /// The first few peers that the server expects in its group but that don't respond.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub missing: Vec<String>,
-}
-
 impl Diagnosis {
     /// Returns the response as a sentence, such as `s3 says: JetStream not enabled`.
     pub fn in_words(&self) -> String {
         let say = if self.server.contains(", ") { "each say" } else { "says" };
         format!("{} {say}: {}", self.server, self.says)
     }
-}
-
-/// A condition that a server reports and that determines the advice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum DiagnosisKind {
-    /// JetStream is not enabled in the server's configuration.
-    NotConfigured,
-    /// JetStream is configured, and was switched off or did not start.
-    NotEnabled,
-    /// The server has no contact with a leader.
-    NoContact,
-    /// The server is behind the leader.
-    NotCurrent,
-    /// The server's meta layer does not run, or cannot write.
-    MetaStopped,
-    /// The server is still loading its data.
-    Recovering,
-    /// The server is an observer of a hub's meta group.
-    Observer,
-    /// The server has had no meta leader since it started.
-    NeverHadLeader,
-    /// The server's write-ahead log has failed.
-    LogFailed,
 }
 
 impl DiagnosisKind {

@@ -16,8 +16,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::asset_text::{describe_asset_counts, describe_condition};
-pub(crate) use super::catch_up::CatchUp;
 use super::lost_data::{self, LostData};
+use crate::message::{AffectedAsset, AssetImpact, CatchUp, ImpactCounts};
 pub(crate) use health_checks::{HealthResponse, HealthResponses, HealthRound};
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use published::{PublishedImpacts, carries_impact};
@@ -25,11 +25,12 @@ pub(crate) use published::{PublishedImpacts, carries_impact};
 use crate::base::code;
 use crate::base::name::{Name, PeerId, printable, shortened};
 use crate::base::stamp::{Stamp, between, millis};
-use crate::decide::alert::{Alert, AlertTable, Identity, ReplicaProgress, State};
+use crate::decide::alert::{Alert, AlertTable, Identity, ReplicaProgress};
 use crate::decide::check::{self, Finding, Site, Verdict};
+pub(crate) use crate::message::Availability;
+use crate::message::State;
 use crate::observe::asset_snapshot::{AccountNames, AssetKey};
 use crate::observe::inventory::{Inventories, Inventory, Placement};
-pub(crate) use crate::observe::replication::Availability;
 use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
 
 /// The maximum number of affected streams and consumers that an event names.
@@ -37,66 +38,6 @@ const WORST_MAX: usize = 5;
 /// The advice to remove a peer lists the streams and consumers that would be lost. These are the maximum
 /// number of names, and the maximum length of each name in bytes.
 const LOSSES_NAMED: (usize, usize) = (3, 80);
-
-/// The streams and durable consumers of a meta group that are unavailable or degraded.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct AssetImpact {
-    /// How many streams are affected.
-    pub streams: ImpactCounts,
-    /// How many consumers are affected.
-    pub consumers: ImpactCounts,
-    /// Whether the assets of every peer are known. If not, more may be affected.
-    pub complete: bool,
-    /// The age of the oldest part of the inventory, in milliseconds.
-    pub age_ms: u64,
-    /// The first of the affected assets: unavailable ones, streams, and those with more replicas come first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub worst: Vec<AffectedAsset>,
-    /// Whether Raft groups may have more voters than replicas, because `RAFTZ` was unavailable on servers
-    /// older than 2.15.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub voters_unchecked: bool,
-}
-
-/// Numbers of affected streams or consumers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "AssetCounts")]
-#[non_exhaustive]
-pub struct ImpactCounts {
-    /// How many have no quorum or no leader.
-    pub unavailable: u64,
-    /// How many are degraded: they work, but a replica is broken, or the next failure would leave them
-    /// without a quorum in sync.
-    pub no_margin: u64,
-}
-
-/// A stream or consumer that is unavailable or degraded.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "HurtAsset")]
-#[non_exhaustive]
-pub struct AffectedAsset {
-    /// The account ID: its name, or its public key in operator mode.
-    pub account: String,
-    /// The name of the account, if that is not its ID.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub account_name: Option<String>,
-    /// The stream.
-    pub stream: String,
-    /// The consumer; absent for the stream itself.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub consumer: Option<String>,
-    /// The number of replicas.
-    pub replicas: u64,
-    /// The number of replicas that are online.
-    pub online: u64,
-    /// Whether the stream or consumer is unavailable or degraded.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub state: Option<Availability>,
-    /// What is wrong with the stream or consumer besides offline servers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-}
 
 /// Selects assets by account, stream or both; by default, all of them. This is the JSON payload of a request
 /// on `<prefix>.impact`.
@@ -392,12 +333,6 @@ impl AssetImpact {
 }
 
 impl AffectedAsset {
-    /// Whether the asset has no quorum or no leader. Otherwise it is degraded.
-    pub fn is_unavailable(&self) -> bool {
-        // Events up to 0.2.0 have no `state`, and only a lost quorum makes an asset unavailable there.
-        self.state.map_or(self.online <= self.replicas / 2, |state| state == Availability::Unavailable)
-    }
-
     pub(crate) fn new(key: &AssetKey, accounts: &AccountNames, replicas: usize, online: usize) -> Self {
         Self {
             account: key.account.to_string(),
@@ -409,16 +344,6 @@ impl AffectedAsset {
             state: None,
             reason: None,
         }
-    }
-}
-
-/// Prints `APP/ORDERS/worker`, with unprintable characters escaped. Slashes can separate the parts because
-/// servers allow no slash in the name of a stream or a consumer.
-impl fmt::Display for AffectedAsset {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let account = self.account_name.as_ref().unwrap_or(&self.account);
-        write!(f, "{}/{}", printable(account), printable(&self.stream))?;
-        self.consumer.iter().try_for_each(|consumer| write!(f, "/{}", printable(consumer)))
     }
 }
 

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::advice::{Advice, Caution};
-use super::alert::State;
-use super::check::{self, Cause, CauseKind, Finding, Severity};
+use super::advice::Caution;
+use super::check::{self, Finding};
 use crate::base::code;
 use crate::base::name::{PeerId, printable};
+use crate::message::{Advice, Cause, CauseKind, Severity, State};
 use crate::observe::view::{Answer, GroupView};
 
 /// An open alert, as a watcher lists it in its reply on `<prefix>.alerts`.

@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 
 use super::alert::Identity;
-use super::check::{self, CauseKind, Finding, Grounds, ProbableCause, Severity, Subject, Verdict, offline};
+use super::check::{self, Finding, ProbableCause, Subject, Verdict, offline};
 use super::open_alert::{AlertExplanation, OpenAlert, has_lost_quorum};
 use crate::base::code;
 use crate::base::name::PeerId;
 use crate::base::rules::{Basis, Rules};
 use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::message::{CauseKind, Grounds, Severity};
 use crate::observe::view::{Answer, ClusterView, GroupView, History};
 
 /// The causes and advice that a CLI command has taken from a running watcher's alerts, in place of its own.

@@ -10,6 +10,7 @@ use crate::base::name::{join_some, printable};
 use crate::base::stamp::{human_duration, parse_wall_ns};
 use crate::decide::advice::note_without_a_group;
 use crate::decide::check;
+use crate::message::PREFIX;
 use crate::observe::view::{GroupView, Part, ServerView};
 use crate::observe::wire::version::{
     TESTED, deletes_redeclared_streams, full_disk_deletes_meta_log, release,
@@ -429,7 +430,7 @@ pub fn stream(response: Option<&[u8]>, denied: bool, reach: &Reach, grant: Grant
     }
     // The example file `stream-history.json` uses the default subject prefix, so a user with another prefix
     // must edit it.
-    let subjects = if prefix == event::PREFIX {
+    let subjects = if prefix == PREFIX {
         String::new()
     } else {
         format!(", and change its subject to {prefix}.alert.>")

@@ -4,11 +4,9 @@
 use std::collections::BTreeMap;
 
 use crate::base::stamp::Stamp;
-use crate::decide::advice::Advice;
-use crate::decide::alert::{Reason, State};
-use crate::decide::check::Severity;
+use crate::message::{Advice, EVENT_TYPE, Event, EventEpoch, EventGroup, Reason, Severity, State};
 use crate::pipeline::Settings;
-use crate::publish::event::{AlertEvent, EVENT_TYPE, EventEpoch, EventGroup, Outgoing};
+use crate::publish::event::Outgoing;
 
 /// The check code of the test alert. It has the same form as the real codes, because Alertmanager routes
 /// match on that form.
@@ -31,7 +29,7 @@ impl TestAlert<'_> {
     /// Returns the resolved event twice: for `PREFIX.alert.>` and for `PREFIX.critical.>`.
     pub(crate) fn resolved(&self, now: Stamp) -> Vec<Outgoing> {
         let firing = self.event();
-        self.with_copy(AlertEvent {
+        self.with_copy(Event {
             id: format!("{}.2", firing.incident),
             seq: 2,
             timestamp: now.to_string(),
@@ -43,16 +41,16 @@ impl TestAlert<'_> {
         })
     }
 
-    fn with_copy(&self, event: AlertEvent) -> Vec<Outgoing> {
+    fn with_copy(&self, event: Event) -> Vec<Outgoing> {
         let outgoing = Outgoing::new(event.subject(&self.settings.prefix, "_"), event);
         let copy = outgoing.critical_copy();
         [outgoing].into_iter().chain(copy).collect()
     }
 
-    fn event(&self) -> AlertEvent {
+    fn event(&self) -> Event {
         let monitor = self.settings.monitor.clone();
         let incident = format!("test{}", monitor.instance);
-        AlertEvent {
+        Event {
             event_type: format!("{EVENT_TYPE}.test"),
             id: format!("{incident}.1"),
             timestamp: self.since.to_string(),

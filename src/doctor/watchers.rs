@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::{Item, Outcome};
 use crate::base::name::{join_some, printable};
-use crate::publish::event::Heartbeat;
+use crate::message::Heartbeat;
 use crate::watcher::election::{MESSAGE_VERSION, PeerMessage, Role};
 
 /// The maximum number of watchers to track. Any others appear only in the count that heartbeats report.

@@ -11,7 +11,7 @@ use super::receiver::{Receiver, ReceiverAudience, ReceiverBacklog};
 use super::systems::evidence::AlertSubject;
 use super::webhook::Delivery;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
+use crate::message::State;
 
 /// The properties of a notification that decide which receivers get it.
 #[derive(Clone, Copy, Debug)]

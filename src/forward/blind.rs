@@ -11,8 +11,7 @@ use super::silence_cause::SilenceCause;
 use super::systems::{Blindness, SystemId};
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
-use crate::publish::event::Heartbeat;
-use crate::publish::event::heartbeat::BLIND_MAX;
+use crate::message::{BLIND_MAX, Heartbeat};
 
 impl Forward {
     /// Handles a heartbeat from a blind watcher, which sees no meta group peer. Returns false for any other

@@ -6,14 +6,12 @@
 use super::accepted::AcceptedPosts;
 use super::message::Message;
 use super::webhook::Delivery;
-use crate::decide::alert::{Reason, State};
-use crate::decide::check::CauseKind;
-use crate::publish::event::AlertEvent;
+use crate::message::{CauseKind, Event, Reason, State};
 
 /// Whether a chat message can be omitted because it adds no information. `is_over` means that the incident's
 /// resolution is already queued behind `delivery`.
 pub(super) fn is_redundant(delivery: &Delivery, is_over: bool, accepted: &AcceptedPosts) -> bool {
-    let Ok(event) = serde_json::from_str::<AlertEvent>(&delivery.body) else { return false };
+    let Ok(event) = serde_json::from_str::<Event>(&delivery.body) else { return false };
     // If the incident has already resolved, omit the alert only for a planned stop or a suspected fault. Any
     // other alert may be the chat's only record of an outage or of lost messages.
     let is_stop = event.cause.as_ref().is_some_and(|cause| cause.kind == CauseKind::Stopping);

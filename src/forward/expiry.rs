@@ -9,7 +9,7 @@ use super::notification::Notification;
 use super::systems::{SystemId, SystemState};
 use super::{Forward, OpenIncident};
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
+use crate::message::State;
 use crate::publish::system::looks_generated;
 use crate::watcher::daemon::Line;
 

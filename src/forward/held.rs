@@ -13,7 +13,7 @@ use super::notification::Notification;
 use super::receiver::ReceiverBacklog;
 use super::webhook::{LANE_MAX, LANES_MAX};
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
+use crate::message::State;
 use crate::watcher::daemon::Line;
 
 /// How long a late notification is held in case its resolution follows. The limit allows a page to be sent

@@ -7,9 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::message::QUIET;
 use crate::base::code;
 use crate::base::name::{printable, shortened};
-use crate::decide::check::Severity;
-use crate::publish::event::Heartbeat;
-use crate::publish::event::heartbeat::ActiveIncident;
+use crate::message::{ActiveAlert, Heartbeat, Severity};
 
 /// The maximum size of a label value, in bytes. It is limited because Alertmanager keeps all labels in
 /// memory.
@@ -90,7 +88,7 @@ impl AlertIdentity {
         }
     }
 
-    pub(super) fn of_incident(incident: &ActiveIncident, heartbeat: &Heartbeat) -> Self {
+    pub(super) fn of_incident(incident: &ActiveAlert, heartbeat: &Heartbeat) -> Self {
         let peer = (incident.name != "_").then_some(incident.name.as_str());
         Self::new(&incident.check, incident.severity, &incident.group, peer, heartbeat.system.as_deref())
     }

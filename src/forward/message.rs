@@ -9,9 +9,8 @@ use serde_json::{Value, json};
 
 use crate::base::name::{printable, shortened};
 use crate::base::rejection::Rejection;
-use crate::decide::advice::Advice;
 use crate::decide::asset_text::describe_asset_counts;
-use crate::decide::impact::AssetImpact;
+use crate::message::{Advice, AssetImpact};
 use crate::publish::event::explain_command;
 use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
 

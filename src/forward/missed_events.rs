@@ -13,9 +13,7 @@ use super::message::already_over_summary;
 use super::notification::Notification;
 use super::{ALERTS_MAX, Forward};
 use crate::base::stamp::{Stamp, parse_wall_ns};
-use crate::decide::alert::State;
-use crate::decide::check::Severity;
-use crate::publish::event::{AlertEvent, Heartbeat};
+use crate::message::{Event, Heartbeat, Severity, State};
 use crate::publish::history::{EVENTS_KEPT_FOR, HistoryQuery, HistoryReply, IncidentRecord, ago_ns};
 use crate::watcher::daemon::Line;
 
@@ -93,7 +91,7 @@ impl Forward {
     /// its state and left the page open at the receivers.
     fn record_earlier_page(&mut self, record: &IncidentRecord, reply: &HistoryReply, now: Stamp) {
         let Some(raw) = record.events.values().next_back() else { return };
-        let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
+        let event = serde_json::from_str::<Event>(raw.get()).ok();
         let resolution =
             event.filter(|event| event.state == State::Resolved && event.severity == Severity::Critical);
         if let Some(resolution) = resolution {
@@ -115,7 +113,7 @@ impl Forward {
     fn replay(&mut self, record: &IncidentRecord, now: Stamp) -> Vec<Line> {
         let mut lines = Vec::new();
         for raw in record.events.values() {
-            let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
+            let event = serde_json::from_str::<Event>(raw.get()).ok();
             let Some(event) = event.filter(|event| !self.incidents.is_past(event)) else { continue };
             // The history can contain an event that is so new that it hasn't been published yet, and that
             // shouldn't be held as late. We can recognize such an event only after receiving a heartbeat to

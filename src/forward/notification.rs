@@ -14,11 +14,9 @@ use super::silence_cause::SilenceCause;
 use crate::base::code;
 use crate::base::name::{printable, shortened};
 use crate::base::stamp::{Stamp, human_duration, parse_wall_ns};
-use crate::decide::alert::{Reason, State};
-use crate::decide::check::{self, CauseKind, Severity};
-use crate::publish::event::heartbeat::ActiveIncident;
+use crate::decide::check;
+use crate::message::{ActiveAlert, CauseKind, Event, Heartbeat, Reason, Severity, State};
 use crate::publish::event::summary_parts::{HEADLINE_MAX, SummaryParts, clipped};
-use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::publish::system::looks_generated;
 
 const TEXT_MAX: usize = 8 << 10;
@@ -83,7 +81,7 @@ struct IncidentDocument<'a> {
     timestamp: &'a str,
     summary: &'a str,
     #[serde(flatten)]
-    incident: &'a ActiveIncident,
+    incident: &'a ActiveAlert,
     #[serde(skip_serializing_if = "Option::is_none")]
     quorum_incident: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -138,7 +136,7 @@ impl Notification {
     }
 
     /// Creates the notification for an event. A webhook gets the event unchanged.
-    pub(super) fn of_event(event: &AlertEvent, raw: &str, now: Stamp) -> Self {
+    pub(super) fn of_event(event: &Event, raw: &str, now: Stamp) -> Self {
         let peer = event.peer.as_ref().map(|peer| peer.name.as_deref().unwrap_or(&peer.id));
         let system = event.system.clone();
         let mut annotations = annotations(raw, &event.title, &event.incident);
@@ -182,7 +180,7 @@ impl Notification {
 
     /// Creates the notification for an incident known only from heartbeats: it is older than this process, or
     /// its event was missed.
-    pub(super) fn of_incident(incident: &ActiveIncident, heartbeat: &Heartbeat, now: Stamp) -> Self {
+    pub(super) fn of_incident(incident: &ActiveAlert, heartbeat: &Heartbeat, now: Stamp) -> Self {
         let system = heartbeat.system.clone();
         // An open incident uses the ID of its last event, so that receivers can deduplicate it if another
         // forwarder posted that event.
@@ -230,8 +228,8 @@ impl Notification {
 
     /// Creates the resolution of an incident whose system has sent no heartbeat for `--keep`. `name` is the
     /// system's display name.
-    pub(super) fn of_expired(known: &ActiveIncident, open: &OpenIncident, name: &str, now: Stamp) -> Self {
-        let ActiveIncident { incident, seq, check, group, .. } = known;
+    pub(super) fn of_expired(known: &ActiveAlert, open: &OpenIncident, name: &str, now: Stamp) -> Self {
+        let ActiveAlert { incident, seq, check, group, .. } = known;
         let about = open.identity.peer.clone().unwrap_or_else(|| format!("group {group}"));
         let headline = format!("recovery not confirmed. Monitoring is down, so {check} expired for {about}");
         let id = format!("{incident}.{seq}.resolved");
@@ -245,7 +243,7 @@ impl Notification {
                 ..SummaryParts::default()
             }
             .line(),
-            incident: &ActiveIncident { state: State::Resolved, ..known.clone() },
+            incident: &ActiveAlert { state: State::Resolved, ..known.clone() },
             quorum_incident: open.identity.quorum_incident.as_deref(),
             system: open.system.as_deref(),
         };
@@ -396,13 +394,13 @@ fn with_field(body: &Arc<str>, name: &str, value: &str) -> Arc<str> {
 
 /// If an alert in the heartbeat is only a symptom of a lost quorum, returns the incident ID of that lost
 /// quorum.
-pub(super) fn lost_quorum<'a>(incident: &'a ActiveIncident, heartbeat: &'a Heartbeat) -> Option<&'a str> {
+pub(super) fn lost_quorum<'a>(incident: &'a ActiveAlert, heartbeat: &'a Heartbeat) -> Option<&'a str> {
     if incident.summary.is_some() || incident.quorum_incident.is_some() || incident.flaps.is_some() {
         return incident.quorum_incident.as_deref();
     }
     // A heartbeat has none of those fields for a warning, for a resolved alert, or if it was truncated. Every
     // such offline peer counts as part of its group's lost quorum.
-    let is_it = |other: &&ActiveIncident| {
+    let is_it = |other: &&ActiveAlert| {
         other.check == code::META_006 && other.group == incident.group && other.state == State::Firing
     };
     let quorum = heartbeat.active.iter().find(is_it).filter(|_| incident.check == code::META_001);

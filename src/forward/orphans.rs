@@ -10,8 +10,8 @@ use super::notification::Notification;
 use super::systems::{Orphans, SystemId};
 use super::{ALERTS_MAX, Forward};
 use crate::base::stamp::Stamp;
-use crate::publish::event::incidents::SYSTEMS_MAX;
-use crate::publish::event::{EventGroup, Heartbeat};
+use crate::message::incidents::SYSTEMS_MAX;
+use crate::message::{EventGroup, Heartbeat};
 
 impl Orphans {
     /// Records an outage of a meta group, or of the whole system if `group` is `None`, so that other

@@ -9,9 +9,7 @@ use super::receiver::ReceiverBacklog;
 use super::{Forward, RETRIGGER_INTERVAL};
 use crate::base::code;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
-use crate::publish::event::Heartbeat;
-use crate::publish::event::heartbeat::ActiveIncident;
+use crate::message::{ActiveAlert, Heartbeat, State};
 use crate::watcher::daemon::Line;
 
 impl Forward {
@@ -48,7 +46,7 @@ impl Forward {
     }
 
     /// Whether the heartbeat lists an alert that we closed because no heartbeats arrived for `--keep`.
-    fn has_expired(&self, listed: &ActiveIncident) -> bool {
+    fn has_expired(&self, listed: &ActiveAlert) -> bool {
         let id = &listed.incident;
         let is_known = self.open_incidents.contains_key(id) || self.held.contains_key(id);
         let is_unwanted = self.rules.only_firing && listed.state == State::Suspected;
@@ -58,7 +56,7 @@ impl Forward {
     /// Whether two heartbeats in a row show that an alert is no longer just a symptom of a lost quorum, and
     /// so needs its own page. Waiting for the second heartbeat leaves time for the watcher's event about this
     /// change, which usually arrives after the first.
-    fn has_outlasted_quorum(&mut self, listed: &ActiveIncident, is_listed_as_part: bool) -> bool {
+    fn has_outlasted_quorum(&mut self, listed: &ActiveAlert, is_listed_as_part: bool) -> bool {
         let Some(open) = self.open_incidents.get_mut(&listed.incident) else { return false };
         let differs = open.identity.is_folded() && listed.state == State::Firing && !is_listed_as_part;
         std::mem::replace(&mut open.is_listed_as_page, differs) && differs
@@ -96,7 +94,7 @@ impl Forward {
                 let is_waiting =
                     self.deferred_resolutions.contains_key(&incident) || self.held.contains_key(&incident);
                 if (known.state == State::Resolved || is_no_page) && !is_waiting {
-                    let ended = ActiveIncident { state: State::Resolved, ..known.clone() };
+                    let ended = ActiveAlert { state: State::Resolved, ..known.clone() };
                     let resolution = Notification::of_incident(&ended, heartbeat, now);
                     self.receivers[number].enqueue(&resolution.with_unique_id(now), now);
                     self.revision += 1;

@@ -18,10 +18,7 @@ use super::webhook::LANE_MAX;
 use super::{Forward, OpenIncident};
 use crate::base::code;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
-use crate::decide::check::Severity;
-use crate::publish::event::heartbeat::Status;
-use crate::publish::event::{EventGroup, Heartbeat};
+use crate::message::{EventGroup, Heartbeat, Severity, State, Status};
 use crate::watcher::daemon::Line;
 
 /// The resolution of a lost quorum or of `MetawatchQuiet`, which waits until every remaining fault has its

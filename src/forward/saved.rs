@@ -18,7 +18,7 @@ use super::systems::evidence::LastHeartbeat;
 use super::webhook::Delivery;
 use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident};
 use crate::base::stamp::Stamp;
-use crate::publish::event::incidents::{Incidents, SavedIncidents, SavedSystem};
+use crate::message::incidents::{Incidents, SavedIncidents, SavedSystem};
 use crate::watcher::daemon::Line;
 
 /// The saved state of a [`Forward`].

@@ -13,9 +13,8 @@ use super::{Forward, RETRIGGER_INTERVAL};
 use crate::base::name::printable;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::{Stamp, parse_wall_ns};
-use crate::decide::alert::State;
-use crate::publish::event::Heartbeat;
-use crate::publish::event::incidents::{Learned, Quiet};
+use crate::message::incidents::{Learned, Quiet};
+use crate::message::{Heartbeat, State};
 use crate::watcher::daemon::Line;
 
 /// How long a new cause must last before the summary of an open `MetawatchQuiet` alert changes. After we

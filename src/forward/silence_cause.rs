@@ -3,7 +3,7 @@
 
 use crate::base::name::first_label;
 use crate::base::rejection::Rejection;
-use crate::publish::event::Heartbeat;
+use crate::message::Heartbeat;
 
 /// A longer host name is reduced to its first label, to leave room for the rest of the headline.
 const HOST_MAX: usize = 32;

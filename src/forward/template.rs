@@ -161,7 +161,7 @@ fn samples() -> [(&'static str, String); 6] {
     let event = |state: &str, severity: &str| {
         let (name, counts) = ("s\"1", json!({"unavailable": 1, "no_margin": 1}));
         let event = json!({
-            "type": crate::publish::event::EVENT_TYPE, "id": "a.1", "incident": "a", "seq": 1, "timestamp": now,
+            "type": crate::message::EVENT_TYPE, "id": "a.1", "incident": "a", "seq": 1, "timestamp": now,
             "since": now, "check": code::META_001, "title": name, "category": "Health", "state": state,
             "severity": severity, "reason": "observed", "summary": name, "system": "a",
             "peer": {"id": "a", "name": name, "cluster": name, "last_heard": now},

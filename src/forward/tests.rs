@@ -10,10 +10,7 @@ use super::message::Message;
 use super::webhook::LANE_MAX;
 use super::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind};
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
-use crate::decide::check::Severity;
-use crate::publish::event::heartbeat::ActiveIncident;
-use crate::publish::event::{AlertEvent, Heartbeat};
+use crate::message::{ActiveAlert, Event, Heartbeat, Severity, State};
 use crate::watcher::daemon::Line;
 
 mod chat;
@@ -51,8 +48,8 @@ fn wall(seconds: u64) -> String {
     at(seconds).to_string()
 }
 
-fn event(incident: &str, seq: u64, state: State) -> AlertEvent {
-    let mut event: AlertEvent = serde_json::from_str(FIRING).expect("an event");
+fn event(incident: &str, seq: u64, state: State) -> Event {
+    let mut event: Event = serde_json::from_str(FIRING).expect("an event");
     event.incident = incident.to_owned();
     event.peer.as_mut().expect("a peer").name = Some(format!("peer-of-{incident}"));
     (event.id, event.seq, event.state) = (format!("{incident}.{seq}"), seq, state);
@@ -62,8 +59,8 @@ fn event(incident: &str, seq: u64, state: State) -> AlertEvent {
     event
 }
 
-fn heartbeat(number: u64, status: &str, active: &[&AlertEvent]) -> Heartbeat {
-    let active: Vec<_> = active.iter().map(|event| ActiveIncident::reported_by(event)).collect();
+fn heartbeat(number: u64, status: &str, active: &[&Event]) -> Heartbeat {
+    let active: Vec<_> = active.iter().map(|event| ActiveAlert::reported_by(event)).collect();
     let epoch = json!({"id": format!("i-{number}"), "ended": "all_heard", "expected": 3, "heard": 3, "missing": [],
         "elapsed_ms": 1});
     let heartbeat = json!({"v": 1, "timestamp": wall(number), "status": status, "summary": "", "epoch": epoch,
@@ -121,7 +118,7 @@ impl Harness {
         self.record_lines(lines);
     }
 
-    fn heartbeat(&mut self, status: &str, active: &[&AlertEvent]) {
+    fn heartbeat(&mut self, status: &str, active: &[&Event]) {
         let lines = self.forward.heartbeat(&heartbeat(self.now, status, active), at(self.now));
         self.record_lines(lines);
     }
@@ -141,7 +138,7 @@ impl Harness {
     }
 
     /// Advances second by second to this time, with a heartbeat every two seconds.
-    fn run(&mut self, until: u64, active: &[&AlertEvent], answer: impl Fn(&Post) -> Answer) {
+    fn run(&mut self, until: u64, active: &[&Event], answer: impl Fn(&Post) -> Answer) {
         while self.now < until {
             self.now += 1;
             if self.now.is_multiple_of(2) {

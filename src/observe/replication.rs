@@ -20,7 +20,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use condition::AssetCondition;
-pub use condition::Availability;
 pub(crate) use gaps::{Comparison, Difference, sample_wanted};
 
 use super::asset_snapshot::{
@@ -28,6 +27,7 @@ use super::asset_snapshot::{
     StreamSettings,
 };
 use crate::base::name::PeerId;
+use crate::message::Availability;
 
 /// A follower is lagging after this long without contact. Its leader normally hears from it once a second.
 const CONTACT_MAX: Duration = Duration::from_secs(3);

@@ -38,7 +38,9 @@ mod trackers;
 mod types;
 mod unheard;
 
-use crate::base::name::Name;
+use std::collections::BTreeSet;
+
+use crate::base::name::{Name, ShortNames};
 use crate::base::rules::Rules;
 use crate::observe::epoch::EpochData;
 use inconsistencies::Inconsistencies;
@@ -59,12 +61,47 @@ pub(crate) use total_outages::{OutageStage, TotalOutage};
 pub(crate) use trackers::ROUTE_TIMEOUT_MIN;
 pub(crate) use types::label;
 pub use types::{
-    Answer, Authority, ClusterView, Contact, EpochFacts, GroupView, LeaderChange, Opinion, Part, PeerView,
-    Removed, RemovedPeer, Route, ServerView, Symptoms, UnagreedRemoval,
+    Answer, Authority, Contact, EpochFacts, GroupView, LeaderChange, Opinion, Part, PeerView, Removed,
+    RemovedPeer, Route, ServerView, Symptoms, UnagreedRemoval,
 };
 
 /// At most this many missing servers and bad replies are listed.
 const NAMED_MAX: usize = 32;
+
+/// The state of a whole NATS system, merged from the current epoch and the history.
+#[derive(Clone, Debug)]
+pub struct ClusterView {
+    /// The epoch that the view was made from.
+    pub epoch: EpochFacts,
+    /// The meta groups, ordered by key.
+    pub groups: Vec<GroupView>,
+    /// How many of the groups have a peer that responds.
+    pub answering_groups: usize,
+    /// The old keys of groups that now have a different key, for example after a domain change. Any state
+    /// stored under these keys is obsolete.
+    pub superseded: BTreeSet<Name>,
+    /// Every server that responded, ordered by domain and name.
+    pub servers: Vec<ServerView>,
+    /// The smallest ID among the responding servers. An unnamed system derives its ID from it.
+    pub smallest_run: Option<Name>,
+    /// The warnings and notes.
+    pub(crate) remarks: Remarks,
+}
+
+impl ClusterView {
+    /// Returns the group with this key.
+    pub fn group(&self, key: &Name) -> Option<&GroupView> {
+        self.groups.binary_search_by(|group| group.key.cmp(key)).ok().map(|index| &self.groups[index])
+    }
+
+    /// Returns the short forms of the peers' printable names.
+    pub(crate) fn short_names(&self) -> ShortNames {
+        let names = |group: &GroupView| -> Vec<String> {
+            group.peers.iter().filter(|peer| peer.name.is_some()).map(PeerView::label).collect()
+        };
+        ShortNames::of_groups(self.groups.iter().map(names))
+    }
+}
 
 /// Merges what an epoch gathered with what is remembered from earlier epochs.
 pub fn merge(epoch: &EpochData, history: &mut History, rules: &Rules) -> ClusterView {

@@ -7,11 +7,10 @@ use serde::Serialize;
 use crate::base::name::{Name, join_some, printable};
 use crate::base::stamp::human_duration;
 use crate::decide::asset_text::describe_unchecked;
-use crate::decide::impact::{
-    AffectedAsset, AssetFilter, AssetImpact, AssetReport, AssetReports, Availability, CatchUp,
-};
+use crate::decide::impact::{AssetFilter, AssetReport, AssetReports, Availability};
 use crate::decide::lost_data::LostData;
 use crate::decide::watcher_report::WatcherReport;
+use crate::message::{AffectedAsset, AssetImpact, CatchUp};
 use crate::observe::inventory::Inventories;
 use crate::observe::view::{ClusterView, GroupView, PeerView};
 

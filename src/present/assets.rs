@@ -10,7 +10,8 @@ use serde::Serialize;
 
 use crate::base::name::{Name, thousands};
 use crate::decide::check::groups_with_local_impact;
-use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, Availability, CatchUp};
+use crate::decide::impact::{AssetReport, AssetReports, Availability};
+use crate::message::{AssetImpact, CatchUp};
 use crate::observe::view::ClusterView;
 use crate::pipeline::Step;
 

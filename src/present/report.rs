@@ -25,7 +25,7 @@ use super::assets::AssetOverview;
 pub use super::table;
 pub use super::text::style;
 use crate::decide::advice::note_without_a_group;
-use crate::publish::event::EventEpoch;
+use crate::message::EventEpoch;
 pub use finding::{FindingReport, PeerReport};
 pub use numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
 

@@ -5,7 +5,7 @@
 
 mod markdown;
 
-use crate::decide::check::CauseKind;
+use crate::message::CauseKind;
 use crate::present::text::style::{Style, Tone, wrapped};
 
 const ALERTS: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("METAWATCH_RUNBOOK")));

@@ -18,12 +18,9 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::decide::advice::Advice;
-use crate::decide::check::{Cause, CauseKind, Grounds, Verdict};
-use crate::decide::diagnosis::Diagnosis;
+use crate::decide::check::Verdict;
+use crate::message::{ActiveAlert, Advice, Cause, CauseKind, Diagnosis, Evidence, Grounds, Monitor};
 use crate::present::report::Status;
-use crate::publish::event::heartbeat::ActiveIncident;
-use crate::publish::event::{Evidence, Monitor};
 
 pub use super::assessment::Counts;
 pub use super::page;
@@ -179,7 +176,7 @@ impl PeerStatus {
 pub struct IncidentStatus {
     /// The incident's identity, state and severity, as in its events.
     #[serde(flatten)]
-    pub incident: ActiveIncident,
+    pub incident: ActiveAlert,
     /// The title of the check.
     pub title: String,
     /// The current summary: `s3 is offline (crashed)`.

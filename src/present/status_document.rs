@@ -15,7 +15,8 @@ use super::status::{SystemStatus, WatcherStatus, metrics};
 use crate::base::extended::Extended;
 use crate::base::rejection::Rejection;
 use crate::decide::alert::AlertTable;
-use crate::decide::check::{self, Severity};
+use crate::decide::check;
+use crate::message::Severity;
 use crate::publish::history::HistoryReply;
 
 /// The data behind the status page, `/status.json`, `/events` and `/metrics`.

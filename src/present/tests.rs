@@ -17,10 +17,10 @@ use super::report::{CheckReport, Report, nagios, prometheus, text};
 use super::status::{Limits, StatusContext, SystemStatus};
 use super::table::{self, Shown};
 use crate::base::name::Name;
+use crate::message::Monitor;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::view::{RemarkKind, RemarkScope};
 use crate::pipeline::{Pipeline, Settings, Step};
-use crate::publish::event::Monitor;
 
 const IMPACT: &str = "1 stream unavailable";
 

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::duration::parse_duration;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::AlertTable;
-use crate::decide::check::Severity;
+use crate::message::Severity;
 use crate::publish::event::Outgoing;
 pub(crate) use record::{Description, IncidentRecord};
 

@@ -7,5 +7,4 @@ pub mod event;
 pub(crate) mod history;
 pub mod outbox;
 pub mod replicated_state;
-pub mod subscriber;
 pub mod system;

@@ -13,8 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
-use crate::decide::check::Severity;
+use crate::message::{Severity, State};
 use crate::publish::event::Outgoing;
 
 mod stages;

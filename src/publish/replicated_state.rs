@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 use crate::base::name::subject_token;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::{Alert, AlertTable, SavedAlert};
+use crate::message::{Event, SEQ_MAX};
 use crate::observe::view::{SavedHistory, read_leniently};
-use crate::publish::event::{AlertEvent, Outgoing, SEQ_MAX};
+use crate::publish::event::Outgoing;
 
 /// The maximum number of undelivered events in a [`ReplicatedState`]. The newest ones are kept.
 const WAITING_MAX: usize = 10_000;
@@ -86,7 +87,7 @@ pub struct ReplicatedState {
 pub struct SavedEvent {
     /// The event's subject, without the prefix.
     subject: String,
-    event: AlertEvent,
+    event: Event,
 }
 
 /// The alerts and events of a [`ReplicatedState`] that passed validation.

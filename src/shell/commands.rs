@@ -33,8 +33,8 @@ use std::path::PathBuf;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+use crate::message::Event;
 use crate::present::report::json;
-use crate::publish::event::AlertEvent;
 use crate::shell::cli::brief::with_brief_help;
 use crate::shell::cli::{self, ListenFlags, OutputFlags, Refused, RuleFlags, VERSION, help};
 use crate::shell::failure::Failure;
@@ -168,7 +168,7 @@ impl Action {
             Self::History(args) => history::run(args, invocation, out),
             Self::Example(args) => example::run(args, out),
             Self::Explain(args) => explain::run(args, out),
-            Self::Schema => out.write(&json::document(&AlertEvent::schema(), true)?).map(|()| 0),
+            Self::Schema => out.write(&json::document(&Event::schema(), true)?).map(|()| 0),
             Self::Completions { shell } => out.write(&docs::completions(shell)).map(|()| 0),
             Self::Man => out.write(&docs::manual()?).map(|()| 0),
             Self::InstallDocs { prefix } => docs::install(prefix, invocation.env, out).map(|()| 0),

@@ -20,12 +20,10 @@ use tracing::Span;
 
 use crate::base::name::Name;
 use crate::base::rejection::Rejection;
-use crate::decide::alert::{Reason, State};
-use crate::decide::check::Severity;
 use crate::decide::impact::InventoryOptions;
+use crate::message::{Event, Reason, Severity, State};
 use crate::observe::epoch::Plan;
 use crate::pipeline::Settings;
-use crate::publish::event::AlertEvent;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::publish::system::SystemId;
 use crate::shell::clock::Clock;
@@ -548,8 +546,8 @@ pub(super) fn log(line: &Line) {
 
 /// Logs an alert event. An event that only adds a diagnosis is logged at debug level, because its incident
 /// has already been logged.
-fn announce(event: &AlertEvent) {
-    let AlertEvent { summary, check, incident, seq, .. } = event;
+fn announce(event: &Event) {
+    let Event { summary, check, incident, seq, .. } = event;
     match (event.state, event.severity) {
         _ if event.reason == Reason::Diagnosed => tracing::debug!(check, incident, seq, "{summary}"),
         (State::Resolved, _) => tracing::info!(check, incident, seq, "{summary}"),

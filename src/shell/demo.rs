@@ -19,16 +19,13 @@ use tokio::time::timeout;
 use crate::base::code::META_001;
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, between, parse_wall_ns};
-use crate::decide::alert::State;
-use crate::decide::check::CauseKind;
+use crate::message::{CauseKind, Heartbeat, State, Status};
 use crate::present::report;
 use crate::present::report::style::{Style, Tone, folded, width, wrapped};
-use crate::publish::event::Heartbeat;
-use crate::publish::event::heartbeat::Status;
-use crate::publish::subscriber::Event;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::terminal::report::Out;
+use crate::subscriber::Event;
 use cluster::{Cluster, USER};
 
 /// The timeout for every wait in the demo. It is long enough for a slow, busy machine.

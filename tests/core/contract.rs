@@ -7,13 +7,13 @@ use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 
-use crate::decide::check::Severity;
-use crate::publish::event::{AlertEvent, Outgoing};
+use crate::message::{Event, Severity};
+use crate::publish::event::Outgoing;
 use crate::support::schema::Schema;
 use crate::support::{files, golden, path, updating};
 
 static SCHEMA: LazyLock<Schema> =
-    LazyLock::new(|| Schema::new(&serde_json::to_string(&AlertEvent::schema()).expect("a schema")));
+    LazyLock::new(|| Schema::new(&serde_json::to_string(&Event::schema()).expect("a schema")));
 
 /// The schema of an early release, whose subscribers reject an event with an unknown enum value.
 static RELEASED: LazyLock<Schema> =
@@ -44,7 +44,7 @@ pub(crate) fn check_event(outgoing: &Outgoing) {
     check_subject(&outgoing.subject);
     check_headers(outgoing);
     check_copy(outgoing);
-    let back: AlertEvent = serde_json::from_str(&json).expect("an event");
+    let back: Event = serde_json::from_str(&json).expect("an event");
     assert_eq!(&back, event);
 }
 
@@ -92,7 +92,7 @@ fn check_headers(outgoing: &Outgoing) {
 
 #[test]
 fn event_schema_matches_golden() {
-    let schema = serde_json::to_string_pretty(&AlertEvent::schema()).expect("a schema");
+    let schema = serde_json::to_string_pretty(&Event::schema()).expect("a schema");
     golden(&path("schema/alert-event.v1.json"), &(schema + "\n"));
 }
 
@@ -111,7 +111,7 @@ fn released_schema_rejects_invalid_events() {
 fn v1_events_round_trip() {
     for file in files("events/v1", ".json") {
         let text = std::fs::read_to_string(&file).expect("an event");
-        let event: AlertEvent =
+        let event: Event =
             serde_json::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         let before: Value = serde_json::from_str(&text).expect("JSON");
         let after = serde_json::to_value(&event).expect("an event");

@@ -5,12 +5,13 @@ use std::time::Duration;
 use crate::base::name::PeerId;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::{AlertRules, State};
+use crate::decide::alert::AlertRules;
 use crate::decide::impact::InventoryOptions;
+use crate::message::{Event, Heartbeat, Monitor, PREFIX, State};
 use crate::observe::epoch::{Epoch, EpochInput, Plan};
 use crate::pipeline::Settings;
 use crate::present::status::Limits;
-use crate::publish::event::{AlertEvent, Heartbeat, Monitor, Outgoing, PREFIX};
+use crate::publish::event::Outgoing;
 use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::StateVersion;
 use crate::publish::system::SystemId;
@@ -44,7 +45,7 @@ struct Harness {
     last_message: Option<PeerMessage>,
     arrived: Vec<Outgoing>,
     heartbeats: Vec<(i64, Heartbeat)>,
-    announced: Vec<AlertEvent>,
+    announced: Vec<Event>,
     lines: Vec<(Level, String)>,
     stopped: Option<i64>,
     /// A log of every `Effect` that the daemon has returned, with its time. `Effect::Log` is omitted.

@@ -5,11 +5,10 @@
 use std::time::Duration;
 
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
+use crate::message::{Event, State};
 use crate::observe::epoch::{Ended, Epoch, EpochInput, Plan};
 use crate::observe::view::{HistoryTimes, SavedHistory};
 use crate::pipeline::Pipeline;
-use crate::publish::event::AlertEvent;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::simulation::model::{Group, ReplyMode, World, server};
 use crate::support::pipeline;
@@ -38,7 +37,7 @@ fn fleet(groups: usize) -> World {
 }
 
 /// Plays one epoch in which all live servers respond immediately, and returns its events.
-fn epoch(pipeline: &mut Pipeline, world: &World, number: u64, now: Stamp) -> Vec<AlertEvent> {
+fn epoch(pipeline: &mut Pipeline, world: &World, number: u64, now: Stamp) -> Vec<Event> {
     let plan = pipeline.plan(number, now, Duration::from_secs(5));
     let ask_statsz = plan.ask_statsz;
     let mut epoch = Epoch::open(Plan { ..plan }, now);

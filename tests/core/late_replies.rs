@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
+use crate::message::State;
 use crate::observe::epoch::Late;
 use crate::observe::wire::decode_jsz;
 use crate::simulation::player::{BEGIN_NS, Script, describe_event, gather};

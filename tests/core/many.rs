@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use crate::base::stamp::Stamp;
 use crate::core::{check_report, without_assets};
-use crate::decide::alert::{AlertTable, State};
+use crate::decide::alert::AlertTable;
+use crate::message::{Event, Heartbeat, State, Status};
 use crate::observe::epoch::{Ended, Epoch, EpochInput, Plan};
 use crate::pipeline::{Pipeline, Step};
 use crate::present::assessment::Assessment;
 use crate::present::report::style::Style;
 use crate::present::report::table::{self, Shown};
 use crate::present::report::{self, nagios, selection};
-use crate::publish::event::heartbeat::Status;
-use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::simulation::model::{Group, ReplyMode, World, server};
 use crate::support::pipeline;
 
@@ -42,7 +41,7 @@ impl Watch {
     }
 
     /// Plays an epoch with both JSZ and STATSZ replies, and returns its events.
-    fn epoch_with_routes(&mut self, jsz: &[String], statsz: &[String]) -> Vec<AlertEvent> {
+    fn epoch_with_routes(&mut self, jsz: &[String], statsz: &[String]) -> Vec<Event> {
         self.number += 1;
         let plan = self.pipeline.plan(self.number, self.now, Duration::from_secs(5));
         let mut epoch = Epoch::open(Plan { ask_statsz: true, ..plan }, self.now);

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use crate::base::stamp::parse_wall_ns;
-use crate::decide::alert::{Reason, State};
+use crate::message::{Reason, State};
 use crate::support::{about, files, golden, path};
 pub(crate) use play::{Line, lines, read};
 use play::{Played, play_lines};

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::base::stamp::Stamp;
+use crate::message::Heartbeat;
 use crate::observe::epoch::{Epoch, EpochInput};
 use crate::pipeline::{Pipeline, Step};
-use crate::publish::event::Heartbeat;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::publish::system::SystemId;
 use crate::simulation::model::{Group, ReplyMode, World, server};

@@ -8,7 +8,7 @@ use regex::Regex;
 use super::program::run;
 use crate::core::scenarios;
 use crate::decide::advice::{self, GroupCase, PeerCase};
-use crate::decide::check::CauseKind;
+use crate::message::CauseKind;
 use crate::support::skipped;
 
 /// Collects the suggested commands from the scenarios' events, from the string literals in `decide/advice`,

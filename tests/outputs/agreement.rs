@@ -12,6 +12,7 @@ use crate::core::{check_report, metrics, scenarios, without_assets};
 use crate::decide::alert::AlertTable;
 use crate::decide::check::{CHECKS, Verdict};
 use crate::input::recording::{Item, RecordingClock, items};
+use crate::message;
 use crate::pipeline::Step;
 use crate::present::assessment::Assessment;
 use crate::present::report::exposition::{Exposition, Format};
@@ -21,7 +22,6 @@ use crate::present::report::{CheckReport, Status, nagios, prometheus, text};
 use crate::present::screen::plain_line;
 use crate::present::status::numbers::{LeaderChanges, Numbers, Seen};
 use crate::present::status::{Limits, StatusContext, SystemStatus};
-use crate::publish::event::heartbeat;
 use crate::support::pipeline_with;
 
 /// Returns what a watcher serves as `/status.json` and `/metrics`.
@@ -62,7 +62,7 @@ fn compare(place: &str, step: &Step, alerts: &AlertTable) -> CheckReport {
     assert!((1..=140).contains(&report.summary.len()), "{place}: {}", report.summary);
     assert_eq!(status.status, report.status, "{place}");
     assert!(plain_line(&status).text().contains(word), "{place}");
-    assert!(report.status != Status::Ok || step.heartbeat.status == heartbeat::Status::Ok, "{place}");
+    assert!(report.status != Status::Ok || step.heartbeat.status == message::Status::Ok, "{place}");
     assert_eq!(status.counts.incidents, step.heartbeat.incidents, "{place}");
 
     let scraped: BTreeSet<&str> = scraped.lines().collect();

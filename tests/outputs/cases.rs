@@ -14,8 +14,8 @@ use serde_json::Value;
 
 use crate::base::stamp::parse_wall_ns;
 use crate::core::scenarios::Played;
+use crate::message::Event;
 use crate::outputs::program::run;
-use crate::publish::event::AlertEvent;
 use crate::support::{files, one_in, path, print_line};
 use expectations::{Expectation, ReportedEvent};
 
@@ -77,7 +77,7 @@ fn reported(input: &str) -> Vec<ReportedEvent> {
     let begin = opened.filter_map(|epoch| parse_wall_ns(epoch["opened"].as_str()?)).next();
     let reported = |line: &str| {
         let line: Value = serde_json::from_str(line).expect("JSON");
-        let event: AlertEvent = serde_json::from_value(line["event"].clone()).expect("an event");
+        let event: Event = serde_json::from_value(line["event"].clone()).expect("an event");
         let at = parse_wall_ns(&event.timestamp).expect("a time");
         let begin = *first.get_or_insert(begin.unwrap_or(at));
         let with_full_summary = crate::support::with_full_summary(&line["event"]);

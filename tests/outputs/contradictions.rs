@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use crate::base::stamp::parse_wall_ns;
-use crate::publish::event::AlertEvent;
+use crate::message::Event;
 use statement::Statement;
 
 /// The servers' true state in one epoch, read directly from their replies. Without it, an event or finding
@@ -28,7 +28,7 @@ pub(crate) struct Truth {
 }
 
 /// Returns the ways in which an event contradicts itself or the true state.
-pub(crate) fn contradictions(event: &AlertEvent, truth: Option<&Truth>) -> Vec<String> {
+pub(crate) fn contradictions(event: &Event, truth: Option<&Truth>) -> Vec<String> {
     rules::all(&Statement::of_event(event), truth)
 }
 
@@ -89,7 +89,7 @@ fn interval_ns(epochs: &[Value]) -> i64 {
 }
 
 /// Returns the true state in the epoch in which an event was published.
-fn truth_at<'a>(truths: &'a [(i64, Truth)], event: &AlertEvent) -> Option<&'a Truth> {
+fn truth_at<'a>(truths: &'a [(i64, Truth)], event: &Event) -> Option<&'a Truth> {
     let at = parse_wall_ns(&event.timestamp)?;
     truths.iter().rfind(|(opened, _)| *opened <= at).map(|(_, truth)| truth)
 }

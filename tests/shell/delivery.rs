@@ -15,7 +15,8 @@ use super::cluster::proxy::Mode::{Pass, Reset};
 use super::cluster::proxy::Proxy;
 use super::in_time;
 use super::server::Server;
-use crate::publish::event::{AlertEvent, Outgoing};
+use crate::message::Event;
+use crate::publish::event::Outgoing;
 use crate::shell::clock::Clock;
 use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env};
 use crate::shell::nats::publish::{AlertConnection, Publisher, PublisherReport};
@@ -43,7 +44,7 @@ async fn app_of(server: &Server) -> Client {
 
 /// Returns `events` events for each of `incidents` incidents, interleaved.
 fn burst(incidents: u64, events: u64) -> Vec<Outgoing> {
-    let model: AlertEvent = serde_json::from_str(FIRING).unwrap();
+    let model: Event = serde_json::from_str(FIRING).unwrap();
     let each = |seq, number| {
         let mut event = model.clone();
         event.incident = format!("storm{number}");
@@ -175,7 +176,7 @@ async fn core_nats_delivers_burst_despite_connection_resets() {
     let mut ends = BTreeSet::new();
     while ends.len() < 100 {
         let message = tokio::time::timeout(LONG, subscriber.next()).await.expect("the rest arrives").unwrap();
-        let event: AlertEvent = serde_json::from_slice(&message.payload).unwrap();
+        let event: Event = serde_json::from_slice(&message.payload).unwrap();
         if event.seq == 100 {
             ends.insert(event.incident.clone());
         }

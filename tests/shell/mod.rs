@@ -28,7 +28,7 @@ mod cluster {
     pub use version::tested_version;
     pub use wait::LONG;
 
-    pub use crate::shell::demo::{binary, process};
+    pub(crate) use crate::shell::demo::{binary, process};
 }
 #[path = "../live/helper.rs"]
 mod helper;

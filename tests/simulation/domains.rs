@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::digest::Digest;
-use crate::decide::alert::{Reason, State};
+use crate::message::{Reason, State};
 use crate::simulation::player::played;
 use crate::support::Random;
 

@@ -8,8 +8,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use super::digest::Digest;
-use crate::decide::check::Severity;
-use crate::publish::event::AlertEvent;
+use crate::message::{Event, Severity};
 use crate::simulation::player::{describe_event, played};
 use crate::support::{Random, texts};
 
@@ -72,15 +71,15 @@ impl Story {
     fn play(&self) -> Outcome {
         let played = played(Path::new("a grey failure"), &self.script);
         Digest::new("grey", self.seed).add_events(&played.events);
-        let events: Vec<AlertEvent> =
+        let events: Vec<Event> =
             played.events.iter().map(|outgoing| crate::support::with_full_summary(&outgoing.event)).collect();
-        let line = |event: &AlertEvent| format!("{}: {}\n", describe_event(event), texts(event).join(" | "));
+        let line = |event: &Event| format!("{}: {}\n", describe_event(event), texts(event).join(" | "));
         Outcome { text: events.iter().map(line).collect(), events, written: played.written }
     }
 }
 
 struct Outcome {
-    events: Vec<AlertEvent>,
+    events: Vec<Event>,
     /// One line for each event, with all its texts.
     text: String,
     written: String,
@@ -178,7 +177,7 @@ fn emptied_volumes_page_once() {
         let outcome = restart_all(story, EMPTY);
         outcome.contains_once("META_105 the group");
         outcome.ends_with("META_105 the group firing", "came back without their streams");
-        let pages = |event: &AlertEvent| event.check == "META_105" && event.severity == Severity::Critical;
+        let pages = |event: &Event| event.check == "META_105" && event.severity == Severity::Critical;
         outcome.assert(outcome.events.iter().any(pages), "a page");
     });
 }

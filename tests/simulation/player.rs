@@ -10,13 +10,14 @@ use serde_json::{Value, json};
 
 use crate::base::rules::{Basis, Rules};
 use crate::base::stamp::Stamp;
-use crate::decide::alert::{AlertRules, State};
-use crate::decide::check::{CHECKS, Severity};
+use crate::decide::alert::AlertRules;
+use crate::decide::check::CHECKS;
 use crate::decide::diagnosis::{Question, Replies};
+use crate::message::{Event, Severity, State};
 use crate::observe::epoch::{Epoch, EpochData, EpochInput};
 use crate::observe::view::HistoryTimes;
 use crate::pipeline::{FollowUp, Pipeline, Step};
-use crate::publish::event::{AlertEvent, Outgoing};
+use crate::publish::event::Outgoing;
 use crate::simulation::model::announcement;
 use crate::support::{about, pipeline_with};
 use script::EpochFault;
@@ -27,7 +28,7 @@ pub(crate) const BEGIN_NS: i64 = 1_795_380_222_000_000_000;
 const ELAPSED: Duration = Duration::from_millis(5);
 
 /// Formats an event in scenario notation, such as `META_001 s3 firing observed (crashed)`.
-pub(crate) fn describe_event(event: &AlertEvent) -> String {
+pub(crate) fn describe_event(event: &Event) -> String {
     let reason = serde_json::to_value(event.reason).expect("a reason");
     let reason = reason.as_str().unwrap_or_default().to_owned();
     let mut words = format!("{} {} {} {reason}", event.check, about(event), event.state.as_str());

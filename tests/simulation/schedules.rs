@@ -15,12 +15,13 @@ use super::{number, seeds};
 use crate::base::name::PeerId;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::{AlertRules, State};
+use crate::decide::alert::AlertRules;
 use crate::decide::diagnosis::Replies;
 use crate::decide::impact::InventoryOptions;
+use crate::message::{Event, Heartbeat, Monitor, PREFIX, State};
 use crate::observe::epoch::{Epoch, EpochData, EpochInput, Plan};
 use crate::pipeline::Settings;
-use crate::publish::event::{AlertEvent, Heartbeat, Monitor, Outgoing, PREFIX};
+use crate::publish::event::Outgoing;
 use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::support::Random;
@@ -99,7 +100,7 @@ struct Schedule {
     /// yet.
     in_flight: VecDeque<Dispatched>,
     news: Vec<LinkNews>,
-    decided: Vec<AlertEvent>,
+    decided: Vec<Event>,
     arrived: Vec<Outgoing>,
     last_heartbeat: Option<Heartbeat>,
     lines: Vec<(Level, String)>,
@@ -318,7 +319,7 @@ impl Schedule {
             .iter()
             .filter_map(|alert| Some((alert["incident"].as_str()?.to_owned(), alert["seq"].as_u64()?)))
             .collect();
-        let is_saved = |event: &AlertEvent| known.get(&event.incident).is_some_and(|seq| event.seq <= *seq);
+        let is_saved = |event: &Event| known.get(&event.incident).is_some_and(|seq| event.seq <= *seq);
         let unsaved = self.arrived.iter().find(|outgoing| !is_saved(&outgoing.event));
         assert!(
             unsaved.is_none(),

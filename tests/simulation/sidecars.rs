@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::seeds;
-use crate::decide::alert::State;
+use crate::message::State;
 use story::Story;
 
 /// One step of the simulated time, in milliseconds.

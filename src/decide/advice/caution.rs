@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::unsafe_version::upgrade_first;
-use super::{Advice, AdviceContext, for_finding};
-use crate::decide::check::{CauseKind, Finding, ProbableCause};
+use super::{AdviceContext, for_finding};
+use crate::decide::check::{Finding, ProbableCause};
+use crate::message::{Advice, CauseKind};
 
 /// What not to do yet, because it can destroy data. A later variant includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

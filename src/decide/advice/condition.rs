@@ -1,8 +1,8 @@
 //! Advice for a peer or group that works but needs attention, for example because its storage is filling up.
 
-use super::{Advice, instruct, raft, restart, run, step_down};
+use super::{instruct, raft, restart, run, step_down};
 use crate::base::name::printable;
-use crate::decide::check::CauseKind;
+use crate::message::{Advice, CauseKind};
 
 /// Returns the advice for a problem that leaves the peer or group working; `None` for any other cause. `name`
 /// is the name of the affected server, if there is one and its name is known.

@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use super::condition::for_condition;
 use super::meta_log::warn_first;
 use super::removal::before_network_repair;
-use super::{Advice, instruct, list, raft, run, run_metawatch};
+use super::{instruct, list, raft, run, run_metawatch};
 use crate::base::name::{Name, join_some};
-use crate::decide::check::CauseKind;
 use crate::decide::check::clusters::describe;
 use crate::decide::check::unreachable::{may_work_elsewhere, names, silent};
-use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
+use crate::message::{Advice, CauseKind, Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, GroupView};
 
 /// The facts about a meta group that determine the advice.

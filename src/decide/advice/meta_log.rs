@@ -4,7 +4,8 @@
 //! The warning doesn't depend on the version, because a reload has this effect on all of them (measured up to
 //! 2.15.4). It states its condition, because the first server's page can go out before the others fail.
 
-use super::{Advice, instruct};
+use super::instruct;
+use crate::message::Advice;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, ServerView};
 
 const COMMAND: &str = "metawatch explain meta-log";

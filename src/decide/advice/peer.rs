@@ -4,10 +4,9 @@ use std::ops::Deref;
 
 use super::condition::for_condition;
 use super::meta_log::warn_first;
-use super::{Advice, instruct, list, raft, run, shell_quoted, single_quoted, step_down};
+use super::{instruct, list, raft, run, shell_quoted, single_quoted, step_down};
 use crate::base::name::printable;
-use crate::decide::check::CauseKind;
-use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
+use crate::message::{Advice, CauseKind, Diagnosis, DiagnosisKind};
 
 /// The facts about a peer that determine the advice.
 #[derive(Clone, Copy, Debug)]

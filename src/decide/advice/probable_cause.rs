@@ -11,16 +11,16 @@ use super::store::{
 };
 use super::unsafe_version::upgrade_first;
 use super::{
-    Advice, GroupCase, PeerCase, Responders, for_disagreement, for_group, instruct, list, peer, raft, run,
+    GroupCase, PeerCase, Responders, for_disagreement, for_group, instruct, list, peer, raft, run,
     run_metawatch, supercluster,
 };
 use crate::base::code;
 use crate::base::name::{Name, join_some};
 use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::may_work_elsewhere;
-use crate::decide::check::{self, CauseKind, Finding, Impact, ProbableCause, Subject, Verdict};
-use crate::decide::diagnosis::Diagnosis;
+use crate::decide::check::{self, Finding, Impact, ProbableCause, Subject, Verdict};
 use crate::decide::impact::AssetReport;
+use crate::message::{Advice, CauseKind, Diagnosis};
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
 
 /// The inputs for choosing advice, besides the finding.

@@ -1,9 +1,10 @@
 //! Advice on servers that were removed from the meta group, or may have been.
 
-use super::{Advice, instruct};
+use super::instruct;
 use crate::decide::check::removal::{RemovedNames, may_have_missed_removal};
 use crate::decide::check::unreachable::{names, our_side};
-use crate::decide::check::{CauseKind, Finding, ProbableCause};
+use crate::decide::check::{Finding, ProbableCause};
+use crate::message::{Advice, CauseKind};
 use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
 
 const COMMAND: &str = "metawatch explain rejoin";

@@ -1,9 +1,8 @@
 //! Advice on stores that are empty, broken or full.
 
-use super::{Advice, GroupCase, instruct, raft, run, run_metawatch};
+use super::{GroupCase, instruct, raft, run, run_metawatch};
 use crate::base::name::join_some;
-use crate::decide::check::CauseKind;
-use crate::decide::diagnosis::DiagnosisKind;
+use crate::message::{Advice, CauseKind, DiagnosisKind};
 use crate::observe::view::{GroupView, StoreUsage};
 
 /// Returns the advice for servers that came back without their streams.

@@ -1,11 +1,12 @@
 //! Advice on an outage in a supercluster whose root cause is a whole cluster, a link between clusters, or
 //! another server's host.
 
-use super::{Advice, instruct, run, run_metawatch};
+use super::{instruct, run, run_metawatch};
 use crate::base::code;
 use crate::base::name::Name;
 use crate::decide::check::attribution::Attribution;
 use crate::decide::check::clusters;
+use crate::message::Advice;
 
 /// Returns the advice for the peer called `name`. The first step addresses the root cause.
 pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {

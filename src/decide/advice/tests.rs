@@ -3,8 +3,8 @@ use std::time::Duration;
 use super::*;
 use crate::base::name::PeerId;
 use crate::base::rules::Rules;
-use crate::decide::check::{self, ASSETS_BROKEN, CauseKind, Finding, ProbableCause, Verdict};
-use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
+use crate::decide::check::{self, ASSETS_BROKEN, Finding, ProbableCause, Verdict};
+use crate::message::{CauseKind, Diagnosis, DiagnosisKind};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::view::{self, GroupView, History, Removed, RemovedPeer};
 

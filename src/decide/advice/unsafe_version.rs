@@ -1,9 +1,10 @@
 //! The first step for servers whose nats-server version can empty their R1 streams when it starts.
 
-use super::{Advice, Responders, instruct};
+use super::{Responders, instruct};
 use crate::base::name::{Name, join_some, printable};
 use crate::decide::check::{Finding, ProbableCause, Subject};
 use crate::decide::impact::AssetReport;
+use crate::message::Advice;
 use crate::observe::view::{Answer, GroupView, PeerView};
 use crate::observe::wire::version::REDECLARED_FIX;
 

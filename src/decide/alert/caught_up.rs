@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
-use super::{Alert, AlertTable, Identity, Reason, Transition};
+use super::{Alert, AlertTable, Identity, Transition};
 use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::decide::check::{self, Finding, Verdict};
+use crate::message::Reason;
 use crate::observe::view::ClusterView;
 
 /// How long a resolved alert waits for the replicas to catch up. META_106 or META_107 reports a stuck replica

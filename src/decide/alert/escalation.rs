@@ -8,7 +8,8 @@ use std::time::Duration;
 use super::Alert;
 use super::life::incident_id;
 use crate::base::stamp::Stamp;
-use crate::decide::check::{Finding, Severity};
+use crate::decide::check::Finding;
+use crate::message::Severity;
 
 /// Once an outage has paged, a larger one pages only if the outage hadn't changed for this long. A full disk stops
 /// its streams one by one, as each is written to.

@@ -11,7 +11,8 @@ use std::time::Duration;
 use super::{Alert, AlertTable, Identity};
 use crate::base::code;
 use crate::base::stamp::Stamp;
-use crate::decide::check::{CauseKind, Finding, Severity};
+use crate::decide::check::Finding;
+use crate::message::{CauseKind, Severity};
 use crate::observe::view::{GroupView, History};
 
 /// How long the peer or group of a flapping alert must stay healthy before the alert resolves.

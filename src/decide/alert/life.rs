@@ -6,10 +6,11 @@ use sha2::{Digest, Sha256};
 
 use super::attribution::AnnouncedAttribution;
 use super::quorum::QuorumRelation;
-use super::{Alert, AlertRules, Identity, Reason, State, SubjectInfo, Transition, UPDATES_MAX};
+use super::{Alert, AlertRules, Identity, SubjectInfo, Transition, UPDATES_MAX};
 use crate::base::name::{PeerId, base62};
 use crate::base::stamp::Stamp;
-use crate::decide::check::{CauseKind, Finding, Grounds, ProbableCause, Severity, Verdict, Witness};
+use crate::decide::check::{Finding, ProbableCause, Verdict, Witness};
+use crate::message::{CauseKind, Grounds, Reason, Severity, State};
 
 /// Why a confirmed fault needs a new event.
 #[derive(Clone, Copy, PartialEq, Eq)]

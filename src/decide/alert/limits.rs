@@ -8,13 +8,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{
-    ALERTS_MAX, Alert, AlertRules, AlertTable, EpochCoverage, Identity, Reason, SubjectInfo, Transition,
-};
+use super::{ALERTS_MAX, Alert, AlertRules, AlertTable, EpochCoverage, Identity, SubjectInfo, Transition};
 use crate::base::name::Name;
 use crate::base::rules::UNSHOWN_MAX;
 use crate::base::stamp::Stamp;
-use crate::decide::check::{Finding, Severity, Verdict};
+use crate::decide::check::{Finding, Verdict};
+use crate::message::{Reason, Severity};
 
 /// One poll publishes at most this many alert changes, and the rest wait for the next poll. This bounds the
 /// processing time, however many faults the servers report.

@@ -7,13 +7,12 @@
 
 use std::time::Duration;
 
-use super::{Alert, AlertTable, Identity, Reason, State, Transition};
+use super::{Alert, AlertTable, Identity, Transition};
 use crate::base::code;
 use crate::base::rules::SILENCE_MIN;
 use crate::base::stamp::{Stamp, human_duration};
-use crate::decide::check::{
-    self, CauseKind, Finding, Grounds, PlannedStop, ProbableCause, Severity, Verdict, Witness,
-};
+use crate::decide::check::{self, Finding, PlannedStop, ProbableCause, Verdict, Witness};
+use crate::message::{CauseKind, Grounds, Reason, Severity, State};
 use crate::observe::view::{Answer, GroupView, History, PeerView, Route};
 
 /// A server's last response can arrive this long after it announced its stop.

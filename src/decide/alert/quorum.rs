@@ -8,11 +8,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Alert, AlertTable, Identity, Reason, State, Transition};
+use super::{Alert, AlertTable, Identity, Transition};
 use crate::base::code;
 use crate::base::name::Name;
 use crate::base::stamp::Stamp;
-use crate::decide::check::{self, Finding, Severity, Verdict, Witness};
+use crate::decide::check::{self, Finding, Verdict, Witness};
+use crate::message::{Reason, Severity, State};
 
 /// A peer pages separately if it is still offline this long after the quorum has returned. The delay is
 /// needed because servers don't all return at once.

@@ -1,9 +1,10 @@
 //! Resolves the saved alerts of a system that another one has replaced. They are tracked by incident, because
 //! the new system's meta group usually has the same name, and its health says nothing about the old servers.
 
-use super::{AlertTable, Reason, Transition};
+use super::{AlertTable, Transition};
 use crate::base::name::Name;
 use crate::base::stamp::Stamp;
+use crate::message::Reason;
 
 impl AlertTable {
     /// Marks the open alerts of these groups for [`Self::resolve_replaced`].

@@ -5,13 +5,14 @@ use serde::{Deserialize, Serialize};
 
 use super::attribution::AnnouncedAttribution;
 use super::quorum::QuorumRelation;
-use super::{ALERTS_MAX, Alert, AlertTable, Identity, State, UPDATES_MAX};
+use super::{ALERTS_MAX, Alert, AlertTable, Identity, UPDATES_MAX};
 use crate::base::code;
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::decide::check::attribution::Attribution;
-use crate::decide::check::{self, CauseKind, Grounds, Severity, Verdict};
-use crate::decide::diagnosis::{DIAGNOSES_MAX, Diagnosis};
+use crate::decide::check::{self, Verdict};
+use crate::decide::diagnosis::DIAGNOSES_MAX;
+use crate::message::{CauseKind, Diagnosis, Grounds, Severity, State};
 use crate::observe::inventory::{Inventories, MessageLoss};
 use crate::observe::view::Stores;
 

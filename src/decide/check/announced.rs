@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use super::returning::has_returned;
-use super::{CauseKind, Context, Finding, ProbableCause};
+use super::{Context, Finding, ProbableCause};
 use crate::base::stamp::Stamp;
+use crate::message::CauseKind;
 use crate::observe::view::{GroupView, PeerView};
 
 /// For this long after its first response, a restarted server may be slow and still flagged offline

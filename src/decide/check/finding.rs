@@ -7,10 +7,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::attribution::Attribution;
-use super::{Cause, CauseKind, Check, Grounds, ProbableCause, Severity, Subject, Verdict, Witness, by_code};
+use super::{Check, ProbableCause, Subject, Verdict, Witness, by_code};
 use crate::base::name::{Name, PeerId};
 use crate::base::rare::{Rare, StaticDefault};
 use crate::base::stamp::Stamp;
+use crate::message::{Cause, CauseKind, Grounds, Measure, Severity};
 use crate::observe::view::GroupView;
 
 /// The result of one check for one peer or one group.
@@ -101,36 +102,6 @@ impl StaticDefault for Problem {
         static NONE: LazyLock<Problem> = LazyLock::new(Problem::default);
         &NONE
     }
-}
-
-/// A measured value and its limits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Measure {
-    /// The measured value.
-    pub value: u64,
-    /// The threshold at which the check reports a fault.
-    pub limit: u64,
-    /// The threshold at which the fault is critical; absent if there is none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub critical: Option<u64>,
-    /// What is counted.
-    pub unit: Unit,
-}
-
-/// What a [`Measure`] counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Unit {
-    /// Changes of the leader.
-    Changes,
-    /// Milliseconds.
-    Ms,
-    /// Replicas of streams and consumers.
-    Assets,
-    /// Requests that are waiting.
-    Requests,
-    /// Percent of the limit.
-    Percent,
 }
 
 impl Finding {

@@ -1,6 +1,7 @@
 //! The headline about an offline peer.
 
-use super::{Cause, CauseKind, Finding};
+use super::Finding;
+use crate::message::{Cause, CauseKind};
 
 /// Returns a headline such as `s3 is offline (stopped)`.
 pub(crate) fn offline(name: &str, result: Option<&Finding>) -> String {

@@ -1,8 +1,9 @@
 //! Shared code of the checks, mainly for those that compare a number with a limit.
 
-use super::{CauseKind, Check, Context, Finding, Grounds, Measure, ProbableCause, Severity, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Verdict};
 use crate::base::name::PeerId;
 use crate::base::rules::{RELEASE_PERCENT, STANDING_EPOCHS_MIN};
+use crate::message::{CauseKind, Grounds, Measure, Severity};
 use crate::observe::view::{GroupView, PeerView};
 
 /// Turns a finding into a fault that the servers themselves reported. `words` is the headline, and

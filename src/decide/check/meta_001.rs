@@ -19,8 +19,9 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use super::{CauseKind, Check, Context, Finding, ProbableCause, Problem, Severity, Subject};
+use super::{Check, Context, Finding, ProbableCause, Problem, Subject};
 use crate::base::code;
+use crate::message::{CauseKind, Severity};
 use crate::observe::view::GroupView;
 use examine::ExaminedPeer;
 

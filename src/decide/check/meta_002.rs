@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{Check, Context, Finding, Grounds, ProbableCause, Problem, Severity, Subject, Verdict, Witness};
+use super::{Check, Context, Finding, ProbableCause, Problem, Subject, Verdict, Witness};
 use crate::base::code;
 use crate::base::name::Name;
 use crate::base::rules::{DISAGREEMENT_MIN, STANDING_EPOCHS_MIN};
+use crate::message::{Grounds, Severity};
 use crate::observe::view::GroupView;
 
 pub(super) const CHECK: Check = Check {

@@ -6,10 +6,11 @@
 //! flapping.
 
 use super::level::{compare, without_data};
-use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
+use super::{Check, Context, Finding, Subject, Verdict};
 use crate::base::name::join_some;
 use crate::base::rules::LEADER_CHANGE_SETTLES;
 use crate::base::stamp::human_duration;
+use crate::message::{CauseKind, Measure, Severity, Unit};
 use crate::observe::view::{GroupView, LeaderChange};
 
 pub(super) const CHECK: Check = Check {

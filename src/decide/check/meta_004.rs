@@ -10,9 +10,10 @@
 use std::time::Duration;
 
 use super::level::{compare, each_peer};
-use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
+use super::{Check, Context, Finding, Subject, Verdict};
 use crate::base::rules::CHANGE_SHOWN;
 use crate::base::stamp::{Stamp, human_duration, millis};
+use crate::message::{CauseKind, Measure, Severity, Unit};
 use crate::observe::view::{GroupView, PeerView};
 use crate::observe::wire::Usage;
 

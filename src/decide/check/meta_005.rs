@@ -6,8 +6,9 @@
 //! the result is unknown.
 
 use super::level::{compare, without_data};
-use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
+use super::{Check, Context, Finding, Subject, Verdict};
 use crate::base::name::thousands;
+use crate::message::{CauseKind, Measure, Severity, Unit};
 use crate::observe::view::{GroupView, PeerView};
 
 pub(super) const CHECK: Check = Check {

@@ -11,15 +11,14 @@ use std::time::Duration;
 use super::meta_001::write_error;
 use super::returning::is_behind_a_catch_up;
 use super::unreachable::may_work_elsewhere;
-use super::{
-    CauseKind, Check, Context, Finding, Grounds, ProbableCause, Problem, Severity, Subject, Verdict, Witness,
-};
+use super::{Check, Context, Finding, ProbableCause, Problem, Subject, Verdict, Witness};
 use crate::base::code;
 use crate::base::name::{Name, join_some};
 use crate::base::rules::{
     CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, SHORT_MIN, STANDING_EPOCHS_MIN, WITHOUT_LIST_LEADS_MAX,
 };
 use crate::base::stamp::{Stamp, human_duration};
+use crate::message::{CauseKind, Grounds, Severity};
 use crate::observe::view::{Answer, GroupView, MetaHealth, PeerView, Route, Streak};
 use crate::observe::wire::Row;
 

@@ -6,10 +6,11 @@
 
 use super::level::{fault, without_data};
 use super::removal::RemovedNames;
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, Subject, Verdict};
 use crate::base::code;
 use crate::base::name::join_some;
 use crate::base::rules::CHANGE_SHOWN;
+use crate::message::{CauseKind, Severity};
 use crate::observe::view::{GroupView, Removed, RemovedPeer};
 
 pub(super) const CHECK: Check = Check {

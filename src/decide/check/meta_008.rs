@@ -5,10 +5,11 @@
 //! so it must be long in two consecutive epochs. Beyond 10,000 requests the server drops the whole queue.
 
 use super::level::{compare, fault, without_data};
-use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
+use super::{Check, Context, Finding, Subject, Verdict};
 use crate::base::name::thousands;
 use crate::base::rules::STANDING_EPOCHS_MIN;
 use crate::base::stamp::human_duration;
+use crate::message::{CauseKind, Measure, Severity, Unit};
 use crate::observe::view::GroupView;
 
 pub(super) const CHECK: Check = Check {

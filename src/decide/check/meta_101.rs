@@ -7,10 +7,11 @@
 
 use std::time::Duration;
 
-use super::{CauseKind, Check, Context, Finding, Grounds, Problem, Severity, Subject, Verdict, Witness};
+use super::{Check, Context, Finding, Problem, Subject, Verdict, Witness};
 use crate::base::code;
 use crate::base::rules::{STANDING_EPOCHS_MIN, UNHEARD_MIN};
 use crate::base::stamp::human_duration;
+use crate::message::{CauseKind, Grounds, Severity};
 use crate::observe::view::GroupView;
 
 /// How long the group must be unreachable before the alert fires. A briefly interrupted gateway or leaf node

@@ -2,9 +2,10 @@
 //! take over either. This check is specific to metawatch.
 
 use super::level::{each_peer, fault};
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, Subject, Verdict};
 use crate::base::name::thousands;
 use crate::base::stamp::human_duration;
+use crate::message::{CauseKind, Severity};
 use crate::observe::view::{GroupView, PeerView};
 
 pub(super) const CHECK: Check = Check {

@@ -5,10 +5,11 @@
 use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Finding, ProbableCause, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
 use crate::base::code;
 use crate::base::name::{PeerId, join_some};
 use crate::base::stamp::human_duration;
+use crate::message::Severity;
 use crate::observe::view::{CrashLoop, GroupView, LOOP_WINDOW, Restarts};
 
 pub(super) const CHECK: Check = Check {

@@ -5,9 +5,10 @@
 use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Finding, ProbableCause, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
 use crate::base::code;
 use crate::base::name::{PeerId, join_some};
+use crate::message::Severity;
 use crate::observe::view::{Answer, GroupView, PeerView, RouteMesh};
 
 pub(super) const CHECK: Check = Check {

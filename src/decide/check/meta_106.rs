@@ -2,10 +2,10 @@
 //! This check is specific to metawatch.
 
 use super::level::fault;
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, Subject, Verdict};
 use crate::base::code;
 use crate::base::code::META_001;
-use crate::decide::catch_up::CatchUp;
+use crate::message::{CatchUp, CauseKind, Severity};
 use crate::observe::view::{Answer, GroupView};
 
 pub(super) const CHECK: Check = Check {

@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Finding, ProbableCause, Severity, Subject, Verdict, peers_of};
+use super::{Check, Context, Finding, ProbableCause, Subject, Verdict, peers_of};
 use crate::base::code::{META_001, META_107};
 use crate::base::name::{PeerId, join_some, shortened};
 use crate::base::stamp::Stamp;
 use crate::decide::asset_text::{describe_asset_counts, describe_condition, some_names};
+use crate::message::{Availability, Severity};
 use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::inventory::{BROKEN_AFTER, Inventory, Placement};
-use crate::observe::replication::{AssetCondition, Availability, ReplicaState};
+use crate::observe::replication::{AssetCondition, ReplicaState};
 use crate::observe::view::{Answer, GroupView};
 
 /// The maximum number of streams and consumers that an alert lists in its reasons.

@@ -4,10 +4,11 @@
 //! Source: `server.id` of each peer's own reply, before and after a time without any reply.
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Finding, Measure, ProbableCause, Severity, Subject, Unit, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
 use crate::base::code;
 use crate::base::name::{Name, join_some};
 use crate::base::stamp::{human_duration, millis};
+use crate::message::{Measure, Severity, Unit};
 use crate::observe::view::{Answer, GroupView, OutageStage, TotalOutage};
 
 pub(super) const CHECK: Check = Check {

@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Finding, ProbableCause, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
 use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
 use crate::decide::asset_text::{counted, some_names};
 use crate::decide::lost_data::{describe_consumer_ahead, describe_lost_stream};
+use crate::message::Severity;
 use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::inventory::{Inventory, LostStream, MessageLoss};
 use crate::observe::view::GroupView;

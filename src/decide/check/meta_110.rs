@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use super::level::fault;
-use super::{Check, Context, Finding, ProbableCause, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
 use crate::decide::asset_text::{counted, some_names};
+use crate::message::Severity;
 use crate::observe::gate_reports::{GateReport, LastGateReport};
 use crate::observe::view::GroupView;
 

@@ -2,8 +2,9 @@
 //! This check is specific to metawatch.
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Finding, Grounds, ProbableCause, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
 use crate::base::name::{printable, shortened};
+use crate::message::{Grounds, Severity};
 use crate::observe::inventory::RecurringTask;
 use crate::observe::view::GroupView;
 

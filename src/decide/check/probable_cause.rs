@@ -2,7 +2,7 @@
 //! [`CauseKind`], so new distinctions are added here. The public cause, the headline and the advice are all
 //! derived from it.
 
-use super::CauseKind;
+use crate::message::CauseKind;
 use crate::observe::view::{Answer, PeerView};
 
 /// The most likely explanation of a fault or a suspicion.

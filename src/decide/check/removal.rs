@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{CauseKind, Finding, ProbableCause};
+use super::{Finding, ProbableCause};
 use crate::base::name::join_some;
 use crate::base::rules::CHANGE_SHOWN;
 use crate::base::stamp::Stamp;
+use crate::message::CauseKind;
 use crate::observe::view::{GroupView, RemovedPeer};
 
 /// A fault that is found this soon after a group's first response may be older than the watcher.

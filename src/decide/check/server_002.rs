@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::level::{each_peer, fault};
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, Subject, Verdict};
 use crate::base::name::Name;
+use crate::message::{CauseKind, Severity};
 use crate::observe::view::{GroupView, PeerView};
 use crate::observe::wire::{self, Version};
 

@@ -6,9 +6,10 @@
 //! configured as critical.
 
 use super::level::{each_peer, fault};
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use super::{Check, Context, Finding, Subject, Verdict};
 use crate::base::rules::CHANGE_SHOWN;
 use crate::base::stamp::human_duration;
+use crate::message::{CauseKind, Severity};
 use crate::observe::view::{GroupView, Run};
 
 pub(super) const CHECK: Check = Check {

@@ -5,8 +5,9 @@
 //! default, and is meant for systems where every stream has a limit.
 
 use super::level::each_peer;
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, server_019};
+use super::{Check, Context, Finding, Subject, server_019};
 use crate::base::rules::STORAGE_SHARE_MAX;
+use crate::message::{CauseKind, Severity};
 use crate::observe::view::GroupView;
 
 pub(super) const CHECK: Check = Check {

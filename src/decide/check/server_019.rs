@@ -8,10 +8,11 @@
 //! streams already occupy (`server/jetstream.go`, `dynJetStreamConfig`).
 
 use super::level::{compare, each_peer};
-use super::{CauseKind, Check, Context, Finding, Measure, ProbableCause, Severity, Subject, Unit, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
 use crate::base::name::bytes;
 use crate::base::rules::STORAGE_BELIEVED_MAX;
 use crate::base::stamp::human_duration;
+use crate::message::{CauseKind, Measure, Severity, Unit};
 use crate::observe::view::{GroupView, Load, PeerView};
 use crate::observe::wire::Usage;
 

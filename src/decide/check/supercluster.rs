@@ -9,9 +9,10 @@ mod bystander;
 
 use super::attribution::{Attribution, NAMED_MAX};
 use super::clusters::{self, has_announced_stop};
-use super::{CauseKind, Context, Finding, ProbableCause, Verdict, unreachable};
+use super::{Context, Finding, ProbableCause, Verdict, unreachable};
 use crate::base::code;
 use crate::base::name::Name;
+use crate::message::CauseKind;
 use crate::observe::view::{Answer, GroupView, PeerView};
 
 /// How many outages of one group are attributed in a poll. Each attribution reads every peer.

@@ -6,9 +6,10 @@
 use std::collections::BTreeSet;
 
 use super::clusters;
-use super::{CauseKind, Context, Finding, ProbableCause};
+use super::{Context, Finding, ProbableCause};
 use crate::base::code;
 use crate::base::name::{Name, join_some};
+use crate::message::CauseKind;
 use crate::observe::view::{Answer, GroupView, PeerView};
 
 /// The causes that only establish that a peer is unreachable.

@@ -4,10 +4,11 @@ use std::time::Duration;
 use super::*;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::{AlertRules, Reason, State};
+use crate::decide::alert::AlertRules;
+use crate::message::{Monitor, Reason, State};
 use crate::observe::epoch::{Ended, Epoch, EpochInput};
 use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
-use crate::publish::event::{Monitor, Outgoing};
+use crate::publish::event::Outgoing;
 
 /// Three servers: s1 (the leader), s2 and s3. s3 may be silent or respond with JetStream disabled.
 struct Watch {

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{AssetReports, ImpactCounts};
+use super::AssetReports;
 use crate::base::code;
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
-use crate::decide::alert::{Alert, AlertTable, Identity, State, Transition};
+use crate::decide::alert::{Alert, AlertTable, Identity, Transition};
 use crate::decide::check::{self, Finding, Verdict};
+use crate::message::{ImpactCounts, State};
 
 /// While an alert is younger than this, it gets an update when the first complete inventory arrives, or when
 /// more streams turn out to be unavailable. Later, only another peer's failure updates the impact, so that

@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{AffectedAsset, AssetReport, Availability};
+use super::AssetReport;
 use crate::base::name::PeerId;
+use crate::message::{AffectedAsset, Availability};
 use crate::observe::inventory::Inventory;
 use crate::observe::view::{Answer, GroupView, PeerView, label};
 

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision};
-use super::members::RemainingQuorum;
-use super::members::{absence, is_out};
+use super::members::{RemainingQuorum, absence, is_out};
 use super::restart_loss::emptied_server;
 use super::snapshots::GroupSnapshots;
 use super::stopped_streams::stopped_streams;
@@ -14,7 +13,7 @@ use crate::base::name::{PeerId, printable, thousands};
 use crate::decide::asset_text::{
     counted, describe_difference, describe_membership, describe_replica, describe_unchecked, with_error,
 };
-use crate::decide::impact::AffectedAsset;
+use crate::message::AffectedAsset;
 use crate::observe::asset_snapshot::{RaftzSupport, UnlistedStreamHealth};
 use crate::observe::replication::{self, Change, JudgedAsset, JudgedReplica, ReplicaState, quorum};
 use crate::observe::view::GroupView;

@@ -8,8 +8,8 @@ use serde::Serialize;
 use super::{DoomedServer, RemainingQuorum, RestartLoss, Upgrade};
 use crate::base::name::{Name, ShortNames};
 use crate::base::stamp::{Stamp, human_duration, millis};
-use crate::decide::impact::AffectedAsset;
 use crate::decide::open_alert::OpenAlert;
+use crate::message::AffectedAsset;
 
 /// `ok-to-stop` answers OK only if its last poll of the servers is at most this old.
 pub(super) const LAST_POLL_AGE_MAX: Duration = Duration::from_secs(2);

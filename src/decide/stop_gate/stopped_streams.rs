@@ -7,7 +7,7 @@ use super::members::RemainingQuorum;
 use super::snapshots::GroupSnapshots;
 use crate::base::name::PeerId;
 use crate::decide::asset_text::describe_condition;
-use crate::decide::impact::AffectedAsset;
+use crate::message::AffectedAsset;
 use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::inventory::Placement;
 use crate::observe::replication::{ReplicaState, quorum};

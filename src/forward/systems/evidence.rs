@@ -16,12 +16,9 @@ use serde::{Deserialize, Serialize};
 use super::Systems;
 use crate::base::code;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
-use crate::decide::check::Severity;
 use crate::forward::identity::AlertIdentity;
-use crate::publish::event::heartbeat::ActiveIncident;
-use crate::publish::event::incidents::SYSTEMS_MAX;
-use crate::publish::event::{EventGroup, Heartbeat};
+use crate::message::incidents::SYSTEMS_MAX;
+use crate::message::{ActiveAlert, EventGroup, Heartbeat, Severity, State};
 
 /// A heartbeat can confirm resolutions for this many heartbeat intervals. If a partition begins right after
 /// the heartbeat, a forwarder on the other side can't have reopened a page within that time.
@@ -97,7 +94,7 @@ impl LastHeartbeat {
 /// Returns the reasons that a heartbeat gives to delay resolutions. The flag is true if a critical alert
 /// confirms the reason.
 fn objections(heartbeat: &Heartbeat) -> impl Iterator<Item = (Objection, bool)> {
-    let is_critical = |it: &ActiveIncident| it.severity == Severity::Critical;
+    let is_critical = |it: &ActiveAlert| it.severity == Severity::Critical;
     let short = heartbeat.groups.iter().filter(|group| !heartbeat.calm && group.lacks_quorum());
     let short = short.map(move |group| {
         (Objection::NoQuorum(group.name.clone()), heartbeat.incidents_in(group).any(is_critical))
@@ -179,9 +176,8 @@ impl Systems {
 pub(in crate::forward) fn has_peer_without_verdict(heartbeat: &Heartbeat, group: &EventGroup) -> bool {
     // Count only the alerts about peers that aren't responding. A recovered peer's alert stays open for a
     // while, and must not be mistaken for an alert about a different peer.
-    let is_silent = |it: &&ActiveIncident| {
-        heartbeat.epoch.missing.is_empty() || heartbeat.epoch.missing.contains(&it.name)
-    };
+    let is_silent =
+        |it: &&ActiveAlert| heartbeat.epoch.missing.is_empty() || heartbeat.epoch.missing.contains(&it.name);
     let alerted =
         heartbeat.incidents_in(group).filter(|it| it.check == code::META_001).filter(is_silent).count()
             as u64;

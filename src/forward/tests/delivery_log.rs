@@ -49,7 +49,7 @@ fn each_outage_logs_one_alert_and_one_resolution() {
 fn deliveries_of_warning_alerts_are_not_logged() {
     for mut harness in each_receiver() {
         for (seq, state) in [(1, State::Firing), (2, State::Resolved)] {
-            harness.raw(&json!(AlertEvent { severity: Severity::Warning, ..event("a", seq, state) }));
+            harness.raw(&json!(Event { severity: Severity::Warning, ..event("a", seq, state) }));
             harness.post(|_| OK);
         }
         assert_eq!(harness.deliveries, [""; 0]);

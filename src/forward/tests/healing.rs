@@ -4,8 +4,8 @@
 use super::partitions::{PAGER, with_audiences};
 use super::promises::quorum;
 use super::*;
-use crate::decide::alert::Reason;
-use crate::publish::event::{EventGroup, Outgoing};
+use crate::message::{EventGroup, Reason};
+use crate::publish::event::Outgoing;
 use crate::publish::history::{HistoryReply, IncidentLog};
 
 const QUORUM: &str = "metawatch.quorum.sys.default";
@@ -13,7 +13,7 @@ const QUIET: &str = "metawatch.quiet.sys";
 
 /// Returns a heartbeat with one three-peer group per entry of `answering`, which is the number of responding
 /// peers. The first group is `default`.
-fn heartbeat_with_groups(answering: &[u64], active: &[&AlertEvent]) -> Heartbeat {
+fn heartbeat_with_groups(answering: &[u64], active: &[&Event]) -> Heartbeat {
     let group = |(number, answering): (usize, &u64)| EventGroup {
         name: if number == 0 { "default".to_owned() } else { format!("leaf{number}") },
         answering: Some(*answering),
@@ -67,7 +67,7 @@ impl Harness {
         self.post(|_| OK);
     }
 
-    fn history_of(&mut self, events: &[&AlertEvent]) -> HistoryReply {
+    fn history_of(&mut self, events: &[&Event]) -> HistoryReply {
         let (mut log, now) = (IncidentLog::default(), at(self.now));
         for event in events {
             log.record(&Outgoing { subject: String::new(), headers: Vec::new(), event: (*event).clone() });
@@ -115,7 +115,7 @@ fn reminders_are_forwarded_with_only_critical_flag() {
     let mut harness = with_audiences();
     harness.forward.set_only_critical();
     for (seq, reason) in [(1, Reason::Observed), (2, Reason::Updated), (3, Reason::Reminder)] {
-        harness.publish(&AlertEvent { reason, ..event("a", seq, State::Firing) });
+        harness.publish(&Event { reason, ..event("a", seq, State::Firing) });
     }
     assert_eq!([0, 1, PAGER].map(|receiver| harness.keys_at(receiver)), [["a.1", "a.3"]; 3]);
 }
@@ -158,7 +158,7 @@ fn silent_peer_delays_alert_resolution_at_most_30s() {
         let mut harness = watching();
         harness.publish(&page);
         harness.pass(2, Some(&heartbeat_with_groups(&answering, &[&page])));
-        harness.publish(&AlertEvent { seq: 2, state: State::Resolved, ..page });
+        harness.publish(&Event { seq: 2, state: State::Resolved, ..page });
         harness.pass(28, Some(&heartbeat_with_groups(&answering, &[])));
         harness.assert_open(&[key]);
         harness.pass(2, Some(&heartbeat_with_groups(&answering, &[])));
@@ -340,10 +340,10 @@ fn startup_does_not_page_for_resolved_incident() {
         for (was_saved, is_over) in [(false, false), (false, true), (true, false), (true, true)] {
             let mut harness = watching();
             if was_saved {
-                harness.raw(&json!(AlertEvent { timestamp: wall(10), ..page.clone() }));
+                harness.raw(&json!(Event { timestamp: wall(10), ..page.clone() }));
             }
             harness.reboot(30);
-            let end = AlertEvent {
+            let end = Event {
                 id: "end".to_owned(),
                 seq: 2,
                 state: State::Resolved,
@@ -387,7 +387,7 @@ fn flapping_alert_gets_new_start_time() {
     for (seq, state) in [(1, State::Firing), (2, State::Resolved), (3, State::Suspected), (4, State::Firing)]
     {
         harness.now = 2 * seq;
-        harness.publish(&AlertEvent { flaps: u32::from(seq > 2), ..event("a", seq, state) });
+        harness.publish(&Event { flaps: u32::from(seq > 2), ..event("a", seq, state) });
     }
     let alerts: Value = serde_json::from_str(&harness.posts.last().unwrap().1.body).unwrap();
     assert_eq!([&alerts[0]["labels"]["flaps"], &alerts[0]["startsAt"]], ["1", &wall(6)]);
@@ -397,7 +397,7 @@ fn flapping_alert_gets_new_start_time() {
 fn orphaned_alertmanager_alerts_are_resolved_only_after_possible_partition() {
     let mut harness = watching();
     for (cause, foreign_resolutions) in [("frozen_or_partitioned", 2), ("crashed", 0), ("stopping", 0)] {
-        let mut page = json!(AlertEvent { timestamp: wall(harness.now), ..event(cause, 1, State::Firing) });
+        let mut page = json!(Event { timestamp: wall(harness.now), ..event(cause, 1, State::Firing) });
         page["cause"]["kind"] = cause.into();
         harness.posts.clear();
         harness.raw(&page);

@@ -12,8 +12,8 @@ impl Harness {
     pub(super) fn query_history(&mut self, incidents: &[(&str, Option<u64>)]) {
         let mut log = IncidentLog::default();
         for (incident, ended) in incidents {
-            let end = ended
-                .map(|ended| AlertEvent { timestamp: wall(ended), ..event(incident, 2, State::Resolved) });
+            let end =
+                ended.map(|ended| Event { timestamp: wall(ended), ..event(incident, 2, State::Resolved) });
             for event in [event(incident, 1, State::Firing)].into_iter().chain(end) {
                 log.record(&Outgoing { subject: String::new(), headers: Vec::new(), event });
             }
@@ -130,7 +130,7 @@ fn each_missed_event_triggers_one_history_query() {
 
 #[test]
 fn alert_missed_by_forwarder_is_skipped_if_it_resolves_soon() {
-    let update = AlertEvent { timestamp: wall(33), ..event("a", 3, State::Firing) };
+    let update = Event { timestamp: wall(33), ..event("a", 3, State::Firing) };
     for way in ["published", "after heartbeats", "from the history"] {
         let mut harness = Harness::new(&BOTH);
         harness.query_history(&[]);
@@ -146,7 +146,7 @@ fn alert_missed_by_forwarder_is_skipped_if_it_resolves_soon() {
         }
         harness.run(38, &[&update], |_| OK);
         assert_eq!(harness.keys(), [""; 0], "{way}");
-        harness.raw(&json!(AlertEvent { timestamp: wall(38), ..event("a", 4, State::Resolved) }));
+        harness.raw(&json!(Event { timestamp: wall(38), ..event("a", 4, State::Resolved) }));
         harness.post(|_| OK);
         assert!(harness.keys().iter().any(|key| key == "a.3"), "{way}: {:?}", harness.keys());
         harness.assert_nobody_is_paged();
@@ -160,7 +160,7 @@ fn first_start_resolves_an_overtaken_page_only_at_pagerduty() {
         harness.forward.set_audience(0, ReceiverAudience::Pager);
         let mut log = IncidentLog::default();
         for (second, incident) in [(1, "back"), (2, "removed")] {
-            let mut event = AlertEvent {
+            let mut event = Event {
                 since: wall(second),
                 timestamp: wall(second),
                 summary: incident.into(),

@@ -41,7 +41,7 @@ impl Harness {
             match step {
                 "missed" => {}
                 "folded" => harness.folded("a", seq, state),
-                _ => harness.raw(&json!(AlertEvent { severity, ..event("a", seq, state) })),
+                _ => harness.raw(&json!(Event { severity, ..event("a", seq, state) })),
             }
             harness.post(|_| OK);
         }

@@ -19,7 +19,7 @@ pub(super) fn with_audiences() -> Harness {
 
 /// Returns an event about a frozen or partitioned peer, with `now` as its timestamp.
 fn unreachable_peer_event(incident: &str, seq: u64, state: State, now: u64) -> Value {
-    let mut event = json!(AlertEvent { timestamp: wall(now), ..event(incident, seq, state) });
+    let mut event = json!(Event { timestamp: wall(now), ..event(incident, seq, state) });
     event["cause"]["kind"] = "frozen_or_partitioned".into();
     event
 }
@@ -80,7 +80,7 @@ fn lost_quorum_suppresses_peer_pages() {
 fn peer_alert_pages_after_quorum_returns() {
     let mut harness = with_audiences();
     let peer = event("a", 1, State::Firing);
-    let quorum = AlertEvent { check: "META_006".to_owned(), peer: None, ..event("q", 1, State::Firing) };
+    let quorum = Event { check: "META_006".to_owned(), peer: None, ..event("q", 1, State::Firing) };
     harness.run(200, &[&quorum, &peer], |_| OK);
     assert_eq!((harness.keys_at(0).len(), harness.keys_at(2)), (2, vec!["q.1"; 4]), "once a minute");
     harness.run(300, &[&peer], |_| OK);

@@ -30,7 +30,7 @@ impl Pinging {
         Self { harness, schedule, pings: Vec::new(), receives_heartbeats: true }
     }
 
-    fn run(&mut self, until: u64, active: &[&AlertEvent], answer: impl Fn(&Post) -> Answer) {
+    fn run(&mut self, until: u64, active: &[&Event], answer: impl Fn(&Post) -> Answer) {
         while self.harness.now < until {
             if self.receives_heartbeats {
                 self.harness.run(self.harness.now + 1, active, &answer);

@@ -7,8 +7,8 @@ use super::partitions::{PAGER, with_audiences};
 use super::*;
 use crate::forward::notification::Notification;
 
-pub(super) fn quorum(incident: &str, seq: u64, state: State) -> AlertEvent {
-    AlertEvent { check: "META_006".to_owned(), peer: None, ..event(incident, seq, state) }
+pub(super) fn quorum(incident: &str, seq: u64, state: State) -> Event {
+    Event { check: "META_006".to_owned(), peer: None, ..event(incident, seq, state) }
 }
 
 impl Harness {
@@ -34,14 +34,14 @@ impl Harness {
         self.posts.iter().filter(|(_, post)| post.receiver == PAGER).map(read).collect()
     }
 
-    pub(super) fn publish(&mut self, event: &AlertEvent) {
-        self.raw(&json!(AlertEvent { timestamp: wall(self.now), ..event.clone() }));
+    pub(super) fn publish(&mut self, event: &Event) {
+        self.raw(&json!(Event { timestamp: wall(self.now), ..event.clone() }));
         self.post(|_| OK);
     }
 
     /// Advances by two seconds and delivers a heartbeat. The incidents in `parts` are symptoms of the lost
     /// quorum `q`.
-    fn beat(&mut self, status: &str, active: &[&AlertEvent], parts: &[&str]) {
+    fn beat(&mut self, status: &str, active: &[&Event], parts: &[&str]) {
         self.now += 2;
         let mut beat = heartbeat(self.now, status, active);
         (beat.calm, beat.groups) = (status == "ok", vec![event("a", 1, State::Firing).group]);
@@ -116,7 +116,7 @@ fn lost_quorum_resolves_only_after_offline_peers_have_paged() {
 /// new leader.
 #[test]
 fn later_events_do_not_release_deferred_quorum_resolution() {
-    let warning = |seq, state| AlertEvent { severity: Severity::Warning, ..quorum("q", seq, state) };
+    let warning = |seq, state| Event { severity: Severity::Warning, ..quorum("q", seq, state) };
     let resolved_twice = vec![quorum("q", 3, State::Resolved)];
     let suspected_again = vec![warning(3, State::Suspected), warning(4, State::Resolved)];
     for later in [resolved_twice, suspected_again] {
@@ -241,7 +241,7 @@ fn receiver_added_during_outage_is_paged() {
 fn missed_resolution_is_sent_despite_new_warning() {
     let mut harness = with_audiences();
     harness.publish(&event("a", 1, State::Firing));
-    let warning = AlertEvent { severity: Severity::Warning, ..event("a", 3, State::Firing) };
+    let warning = Event { severity: Severity::Warning, ..event("a", 3, State::Firing) };
     harness.publish(&warning);
     harness.forward.heartbeat(&Heartbeat { calm: true, ..heartbeat(2, "alerting", &[&warning]) }, at(2));
     harness.post(|_| OK);
@@ -256,7 +256,7 @@ fn pagerduty_gets_no_outdated_or_unchanged_events() {
     }
     harness.post(|_| OK);
     harness.publish(&event("a", 4, State::Firing));
-    harness.publish(&AlertEvent { summary: "it crashed".to_owned(), ..event("a", 5, State::Firing) });
+    harness.publish(&Event { summary: "it crashed".to_owned(), ..event("a", 5, State::Firing) });
     assert_eq!(harness.keys_at(PAGER), ["a.3", "a.5"]);
     assert_eq!(harness.keys_at(1).len(), 5, "a chat gets every event");
 }
@@ -268,17 +268,15 @@ fn resolution_is_posted_twice_if_alert_was_delayed() {
     for (first_seq, ended_at, repeats) in [(1, 30, 0), (5, 30, 0), (1, 10, 1)] {
         let mut harness = Harness::new(&[ReceiverKind::Webhook]);
         harness.run(2, &[], |_| OK);
-        let open = AlertEvent { timestamp: wall(2), ..event("a", first_seq, State::Firing) };
+        let open = Event { timestamp: wall(2), ..event("a", first_seq, State::Firing) };
         harness.raw(&json!(open));
         harness.run(20, &[&open], |_| down());
         harness.run(26, &[&open], |_| OK);
         harness.restart(&[ReceiverKind::Webhook], 0);
         harness.run(30, &[&open], |_| OK);
         harness.posts.clear();
-        harness.raw(&json!(AlertEvent {
-            timestamp: wall(ended_at),
-            ..event("a", first_seq + 1, State::Resolved)
-        }));
+        harness
+            .raw(&json!(Event { timestamp: wall(ended_at), ..event("a", first_seq + 1, State::Resolved) }));
         harness.heartbeat("ok", &[]);
         harness.post(|_| OK);
         let id = format!("a.{}", first_seq + 1);
@@ -295,14 +293,14 @@ fn resolution_is_posted_twice_if_alert_was_delayed() {
 #[test]
 fn resolution_waits_for_confirming_heartbeat() {
     let (open, other) = (event("a", 1, State::Firing), event("b", 1, State::Firing));
-    let again = AlertEvent { peer: open.peer.clone(), ..other.clone() };
+    let again = Event { peer: open.peer.clone(), ..other.clone() };
     // The resolution must wait if there is no heartbeat, if there is no quorum, or if the same peer is
     // offline again.
     for (answering, listed) in [(None, &other), (Some(1), &other), (Some(2), &again)] {
         let mut harness = with_audiences();
         harness.beat("ok", &[], &[]);
         harness.publish(&open);
-        harness.raw(&json!(AlertEvent { timestamp: wall(2), ..event("a", 2, State::Resolved) }));
+        harness.raw(&json!(Event { timestamp: wall(2), ..event("a", 2, State::Resolved) }));
         harness.post(|_| down());
         harness.posts.clear();
         harness.now = 7;
@@ -347,10 +345,9 @@ fn reused_event_id_gets_new_idempotency_key() {
     for has_posted_beginning in [true, false] {
         let mut harness = Harness::new(&[ReceiverKind::Webhook]);
         let open = event("a", 1, State::Firing);
-        let resolution = AlertEvent { timestamp: wall(60), ..event("a", 2, State::Resolved) };
-        let notification =
-            |event: &AlertEvent| Notification::of_event(event, &json!(event).to_string(), at(0));
-        let post = |harness: &mut Harness, events: &[&AlertEvent]| {
+        let resolution = Event { timestamp: wall(60), ..event("a", 2, State::Resolved) };
+        let notification = |event: &Event| Notification::of_event(event, &json!(event).to_string(), at(0));
+        let post = |harness: &mut Harness, events: &[&Event]| {
             events.iter().for_each(|event| harness.forward.receivers[0].enqueue(&notification(event), at(0)));
             harness.post(|_| OK);
         };

@@ -110,7 +110,7 @@ fn alertmanager_alert_never_starts_after_it_ends() {
     for since in ["2027-01-01T00:00:00Z", "yesterday", ""] {
         let mut harness = Harness::new(&[ReceiverKind::Alertmanager]);
         for (seq, state) in [(1, State::Firing), (2, State::Resolved)] {
-            let event = AlertEvent { since: since.to_owned(), ..event("a", seq, state) };
+            let event = Event { since: since.to_owned(), ..event("a", seq, state) };
             harness.forward.handle_event(&event, "{}", at(0));
             harness.post(|_| OK);
         }
@@ -174,7 +174,7 @@ fn dead_alertmanager_does_not_block_others() {
 fn incidents_with_same_labels_are_bounded() {
     let mut harness = Harness::new(&[ReceiverKind::Alertmanager]);
     for number in 0..5_000 {
-        let event = AlertEvent {
+        let event = Event {
             peer: event("a", 1, State::Firing).peer,
             ..event(&format!("i{number}"), 1, State::Firing)
         };

@@ -178,7 +178,7 @@ fn pagerduty_gets_resolutions_but_no_warnings() {
         harness.restart(&[ReceiverKind::Webhook], 1);
         harness.forward.set_audience(0, ReceiverAudience::Pager);
         harness.forward.handle_event(
-            &AlertEvent { severity, ..event(incident, seq, state) },
+            &Event { severity, ..event(incident, seq, state) },
             "{}",
             at(harness.now),
         );

@@ -60,7 +60,7 @@ fn renamed_system_keeps_open_alerts() {
             harness.record_lines(lines);
             harness.post(|_| OK);
         }
-        let next = AlertEvent { system: Some("prod".to_owned()), ..event("a", 2, State::Firing) };
+        let next = Event { system: Some("prod".to_owned()), ..event("a", 2, State::Firing) };
         let lines = harness.forward.handle_event(&next, "{}", at(harness.now));
         harness.record_lines(lines);
         harness.post(|_| OK);

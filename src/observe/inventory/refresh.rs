@@ -20,10 +20,11 @@ use super::{
 };
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, between};
+use crate::message::Availability;
 use crate::observe::asset_snapshot::{
     AccountNames, AssetKey, AssetSnapshot, RaftzSupport, ReportingServer, TargetServer,
 };
-use crate::observe::replication::{self, AssetCondition, Availability, Change, JudgedAsset, ReplicaState};
+use crate::observe::replication::{self, AssetCondition, Change, JudgedAsset, ReplicaState};
 use crate::observe::view::{GroupView, StoreUsage};
 
 /// A job that refreshes the inventory of one group. It owns its input, so that another thread can do the

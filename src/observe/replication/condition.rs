@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Change, JudgedAsset, ReplicaState, quorum};
 use crate::base::name::PeerId;
+use crate::message::Availability;
 
 /// The faults of an asset. Offline servers are left out, because each epoch has newer information about them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -26,20 +27,6 @@ pub(crate) struct AssetCondition {
     pub(crate) stale_voters: usize,
     /// Whether the asset has no working leader although enough replicas run to elect one.
     pub(crate) leaderless: bool,
-}
-
-/// How a failure affects an asset, from most to least severe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-#[schemars(rename = "Harm")]
-#[non_exhaustive]
-pub enum Availability {
-    /// The asset has no quorum or no leader.
-    Unavailable,
-    /// The asset works, but either a replica is broken, or one more failure would leave too few in-sync
-    /// replicas for a quorum.
-    #[serde(other)]
-    Degraded,
 }
 
 impl AssetCondition {

@@ -17,41 +17,6 @@ use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Counts, Ended};
 use crate::observe::wire::{AnnouncementKind, JetStream, RejectReason, Row};
 
-/// The state of a whole NATS system, merged from the current epoch and the history.
-#[derive(Clone, Debug)]
-pub struct ClusterView {
-    /// The epoch that the view was made from.
-    pub epoch: EpochFacts,
-    /// The meta groups, ordered by key.
-    pub groups: Vec<GroupView>,
-    /// How many of the groups have a peer that responds.
-    pub answering_groups: usize,
-    /// The old keys of groups that now have a different key, for example after a domain change. Any state
-    /// stored under these keys is obsolete.
-    pub superseded: BTreeSet<Name>,
-    /// Every server that responded, ordered by domain and name.
-    pub servers: Vec<ServerView>,
-    /// The smallest ID among the responding servers. An unnamed system derives its ID from it.
-    pub smallest_run: Option<Name>,
-    /// The warnings and notes.
-    pub(crate) remarks: super::Remarks,
-}
-
-impl ClusterView {
-    /// Returns the group with this key.
-    pub fn group(&self, key: &Name) -> Option<&GroupView> {
-        self.groups.binary_search_by(|group| group.key.cmp(key)).ok().map(|index| &self.groups[index])
-    }
-
-    /// Returns the short forms of the peers' printable names.
-    pub(crate) fn short_names(&self) -> ShortNames {
-        let names = |group: &GroupView| -> Vec<String> {
-            group.peers.iter().filter(|peer| peer.name.is_some()).map(PeerView::label).collect()
-        };
-        ShortNames::of_groups(self.groups.iter().map(names))
-    }
-}
-
 /// The timing and the response statistics of an epoch (one poll).
 #[derive(Clone, Debug)]
 pub struct EpochFacts {

@@ -2,8 +2,9 @@
 
 use crate::base::code;
 use crate::base::name::join_some;
-use crate::decide::alert::{Alert, State};
+use crate::decide::alert::Alert;
 use crate::decide::check::{self, Finding, Subject, Verdict, by_group};
+use crate::message::State;
 use crate::observe::epoch::{BYTES_MAX, Ended, REPLIES_MAX};
 use crate::observe::view::{Answer, ClusterView, Contact, EpochFacts, GroupView, Part, PeerView, label};
 use crate::observe::wire::ROWS_MAX;

@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use crate::decide::alert::{Reason, State};
-use crate::decide::check::{Severity, Verdict};
+use crate::decide::check::Verdict;
+use crate::message::{Reason, Severity, State};
 
 /// The result of `metawatch check`, which determines its exit code. Ordered from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -6,10 +6,8 @@ use serde::Serialize;
 
 use super::numbers::PeerNumbers;
 use crate::base::code;
-use crate::decide::advice::Advice;
-use crate::decide::alert::State;
-use crate::decide::check::{self, Cause, CauseKind, Finding, Grounds, Measure, Severity, Subject, Verdict};
-use crate::decide::diagnosis::Diagnosis;
+use crate::decide::check::{self, Finding, Subject, Verdict};
+use crate::message::{Advice, Cause, CauseKind, Diagnosis, Grounds, Measure, Severity, State};
 use crate::observe::view::{GroupView, PeerView};
 use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
 use crate::publish::event;

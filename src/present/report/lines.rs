@@ -9,11 +9,10 @@ use super::json;
 use super::style::{Style, Tone};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
+use crate::message::incidents::OtherSender;
+use crate::message::{ActiveAlert, Event, Heartbeat, State, Status};
 use crate::present::text::line::{Line, Span};
-use crate::publish::event::heartbeat::{ActiveIncident, Status};
-use crate::publish::event::incidents::OtherSender;
-use crate::publish::event::{AlertEvent, Heartbeat, Outgoing};
+use crate::publish::event::Outgoing;
 
 /// An event as printed by `replay` and `listen`.
 #[derive(Serialize)]
@@ -37,7 +36,7 @@ pub fn as_json(outgoing: &Outgoing) -> Result<String, serde_json::Error> {
 
 /// Returns a received event as one line of JSON. It is passed on unchanged, including fields that this
 /// version does not know.
-pub fn heard_as_json(subject: &str, raw: &[u8], event: &AlertEvent) -> Result<String, serde_json::Error> {
+pub fn heard_as_json(subject: &str, raw: &[u8], event: &Event) -> Result<String, serde_json::Error> {
     let headers = event.headers(subject);
     let raw: Option<serde_json::Value> = serde_json::from_slice(raw).ok();
     let line = EventLine {
@@ -78,14 +77,14 @@ pub fn watched_by(heartbeat: &Heartbeat) -> String {
 
 /// Returns an event as a line:
 /// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  s3 is offline …`
-pub fn as_text(event: &AlertEvent, style: Style) -> String {
+pub fn as_text(event: &Event, style: Style) -> String {
     let status = super::Status::of_event(event.reason, event.state, event.severity);
-    incident_as_text(&event.timestamp, &ActiveIncident::reported_by(event), &event.summary, status, style)
+    incident_as_text(&event.timestamp, &ActiveAlert::reported_by(event), &event.summary, status, style)
 }
 
 /// Formats an incident whose event was missed, and that is known only from a heartbeat:
 /// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  since …`
-pub fn missed_as_text(at: &str, incident: &ActiveIncident, style: Style) -> String {
+pub fn missed_as_text(at: &str, incident: &ActiveAlert, style: Style) -> String {
     let news = match (incident.state, &incident.summary) {
         (State::Resolved, _) => "resolved".to_owned(),
         (State::Suspected | State::Firing, None) => format!("since {}", incident.since),
@@ -99,11 +98,7 @@ pub fn missed_as_text(at: &str, incident: &ActiveIncident, style: Style) -> Stri
 }
 
 /// Formats an incident that is known only from a heartbeat as one line of JSON.
-pub fn missed_as_json(
-    at: &str,
-    subject: &str,
-    incident: &ActiveIncident,
-) -> Result<String, serde_json::Error> {
+pub fn missed_as_json(at: &str, subject: &str, incident: &ActiveAlert) -> Result<String, serde_json::Error> {
     json::document(&serde_json::json!({ "at": at, "subject": subject, "incident": incident }), false)
 }
 
@@ -170,7 +165,7 @@ pub fn other_sender(other_sender: &OtherSender) -> String {
 
 fn incident_as_text(
     at: &str,
-    incident: &ActiveIncident,
+    incident: &ActiveAlert,
     description: &str,
     status: super::Status,
     style: Style,

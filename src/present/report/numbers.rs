@@ -3,10 +3,11 @@
 use serde::Serialize;
 
 use crate::decide::check::{self, Check, Verdict};
+use crate::message::EventGroup;
 use crate::observe::view::{Answer, GroupView, PeerView};
 use crate::observe::wire::Row;
 use crate::present::assessment::{GroupAssessment, reasons};
-use crate::publish::event::{self, EventGroup};
+use crate::publish::event;
 
 /// The statistics of a meta group: the values in its events, plus counts of its unhealthy peers.
 #[derive(Clone, Debug, Serialize)]

@@ -6,13 +6,11 @@
 use super::{CheckReport, FindingReport, PeerNumbers, PeerReport, Status, summary};
 use crate::base::code;
 use crate::base::rules::{Basis, Limits, Rules};
-use crate::decide::advice::Advice;
-use crate::decide::alert::{Alert, State};
+use crate::decide::alert::Alert;
 use crate::decide::check::{self, Subject, Verdict};
 use crate::decide::open_alert::{AlertExplanation, OpenAlert};
+use crate::message::{ActiveAlert, Advice, LIST_MAX, State};
 use crate::present::assessment::{AssessedFinding, Assessment, reasons};
-use crate::publish::event::LIST_MAX;
-use crate::publish::event::heartbeat::ActiveIncident;
 
 /// Returns an alert's current summary, cause and advice. They are empty if the latest poll has no finding for
 /// the alert.
@@ -44,8 +42,8 @@ pub(crate) fn explain_in_reply(assessment: &Assessment<'_>, rank: usize, alert: 
 /// Returns the open alerts, worst first, in the form that a watcher sends to commands such as `check`.
 pub(crate) fn all(assessment: &Assessment<'_>) -> impl Iterator<Item = OpenAlert> {
     assessment.incidents.iter().map(|alert| {
-        let ActiveIncident { check, group, peer, name, state, severity, since, incident, seq, .. } =
-            ActiveIncident::of(alert);
+        let ActiveAlert { check, group, peer, name, state, severity, since, incident, seq, .. } =
+            ActiveAlert::of(alert);
         let explanation = explain(assessment, alert);
         OpenAlert { check, group, peer, name, state, severity, since, incident, seq, explanation }
     })
@@ -166,10 +164,10 @@ mod tests {
 
     use super::*;
     use crate::base::name::PeerId;
+    use crate::message::Monitor;
     use crate::observe::asset_snapshot::fixture::FakeCluster;
     use crate::pipeline::{Pipeline, Settings};
     use crate::present::report::selection::ChosenGroups;
-    use crate::publish::event::Monitor;
 
     /// Returns the `check` report for a cluster that looks healthy, while a watcher has the given alert open.
     fn report(rules: Rules, check: &str, peer: Option<&str>, severity: &str) -> CheckReport {

@@ -124,9 +124,9 @@ mod tests {
     use crate::base::name::PeerId;
     use crate::base::rules::Rules;
     use crate::decide::alert::AlertRules;
+    use crate::message::Monitor;
     use crate::observe::epoch::{Epoch, EpochInput};
     use crate::pipeline::{Pipeline, Settings};
-    use crate::publish::event::Monitor;
 
     fn at(millis: i64) -> Stamp {
         Stamp::new(millis * 1_000_000, millis * 1_000_000)

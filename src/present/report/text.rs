@@ -4,7 +4,7 @@ use super::style::{Style, Tone};
 use super::{FINDINGS_MAX, FindingReport, Report, Status};
 use crate::base::code;
 use crate::base::name::{NAMES_LISTED_MAX, ShortNames, printable};
-use crate::decide::advice::Advice;
+use crate::message::Advice;
 use crate::present::text::names::in_explanation;
 use crate::publish::event::runbook_command;
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::style::ago;
 use crate::base::name::{join_some, thousands};
 use crate::decide::asset_text::counted;
-use crate::decide::check::{CauseKind, Verdict, Witness};
+use crate::decide::check::{Verdict, Witness};
+use crate::message::CauseKind;
 use crate::observe::view::{Answer, Contact, Opinion, PeerView, Route};
 
 /// The maximum number of reporting servers to name on one line.

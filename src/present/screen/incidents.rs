@@ -3,8 +3,8 @@
 
 use super::{Size, since};
 use crate::base::name::{ShortNames, printable};
-use crate::decide::advice::Advice;
 use crate::decide::asset_text::counted;
+use crate::message::Advice;
 use crate::present::assessment::Status;
 use crate::present::status::{IncidentStatus, SystemStatus};
 use crate::present::text::command::command_lines;

@@ -10,18 +10,18 @@ use crate::base::code;
 use crate::base::name::Name;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::{Alert, AlertTable, Identity, State};
+use crate::decide::alert::{Alert, AlertTable, Identity};
 use crate::decide::asset_text::counted;
 use crate::decide::check::{self, Verdict};
 use crate::decide::impact::carries_impact;
+use crate::message::{ActiveAlert, Monitor, State};
 use crate::observe::view::PeerView;
 use crate::pipeline::Step;
 use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
 use crate::present::assets::AssetOverview;
 use crate::present::report::selection::ChosenGroups;
 use crate::present::report::{FindingReport, words};
-use crate::publish::event::heartbeat::ActiveIncident;
-use crate::publish::event::{self, Monitor};
+use crate::publish::event;
 
 const NOT_POLLED: &str = "not polled";
 
@@ -290,7 +290,7 @@ fn incident(alert: &Alert, assessment: &Assessment<'_>, connection_flags: &str) 
     let view = peer.and_then(|id| assessment.group(group)?.view.peer(id));
     let advice = reported.iter().flat_map(|reported| &reported.advice);
     let advice = advice.map(|advice| advice.clone().with_login(connection_flags)).collect();
-    let mut incident = ActiveIncident::of(alert);
+    let mut incident = ActiveAlert::of(alert);
     if let Some(name) = view.and_then(|peer| peer.name.as_ref()) {
         incident.name = text(name);
     }

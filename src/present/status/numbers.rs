@@ -11,13 +11,13 @@ use std::time::Duration;
 use super::{Counts, PublishingStatus, Totals};
 use crate::base::name::Name;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::{Alert, State};
-use crate::decide::check::{self, CHECKS, Severity, Subject, Verdict};
+use crate::decide::alert::Alert;
+use crate::decide::check::{self, CHECKS, Subject, Verdict};
+use crate::message::{Monitor, Severity, State};
 use crate::observe::view::ClusterView;
 use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, Status};
 use crate::present::report::numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
-use crate::publish::event::Monitor;
 
 /// The maximum number of groups that get their own series.
 pub const GROUPS_MAX: usize = 200;

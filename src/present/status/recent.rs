@@ -4,11 +4,9 @@ use std::collections::VecDeque;
 
 use serde::Serialize;
 
-use crate::decide::alert::{Reason, State};
-use crate::decide::check::Severity;
+use crate::message::{Event, Reason, Severity, State};
 use crate::observe::epoch::Counts;
 use crate::observe::view::EpochFacts;
-use crate::publish::event::AlertEvent;
 
 /// How many events are remembered.
 pub const RECENT_MAX: usize = 30;
@@ -46,7 +44,7 @@ pub struct RecentEvents {
 
 impl RecentEvents {
     /// Adds a new event.
-    pub fn take(&mut self, event: &AlertEvent) {
+    pub fn take(&mut self, event: &Event) {
         let peer = event.peer.as_ref();
         self.events.truncate(RECENT_MAX - 1);
         self.events.push_front(RecentEvent {

@@ -8,9 +8,9 @@ use crate::base::name::printable;
 use crate::base::rules::Rules;
 use crate::decide::check;
 use crate::decide::open_alert::OpenAlert;
+use crate::message::ActiveAlert;
 use crate::present::assessment::{Assessment, Status};
 use crate::present::report::{FindingReport, open_alerts};
-use crate::publish::event::heartbeat::ActiveIncident;
 
 impl SystemStatus {
     /// Adds the running watcher's alerts about faults that our own polls didn't find, as `metawatch check`
@@ -55,7 +55,7 @@ impl SystemStatus {
 fn incident(alert: &OpenAlert, finding: FindingReport, connection_flags: &str) -> IncidentStatus {
     let OpenAlert { check, group, peer, name, state, severity, since, incident, seq, .. } = alert.clone();
     IncidentStatus {
-        incident: ActiveIncident {
+        incident: ActiveAlert {
             check,
             group,
             peer,

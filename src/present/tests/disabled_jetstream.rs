@@ -1,7 +1,7 @@
 //! A restart can delete every stream once most servers have disabled JetStream, so the advice must say so first.
 
 use super::watcher_explanations::{Observer, System};
-use crate::decide::advice::Advice;
+use crate::message::Advice;
 use crate::present::report::CheckReport;
 
 const TOPIC: &str = "metawatch explain meta-log";

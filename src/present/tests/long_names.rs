@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::watcher_explanations::System;
 use super::*;
-use crate::decide::check::{Cause, CauseKind};
+use crate::message::{Cause, CauseKind};
 use crate::present::screen::{Size, Viewer};
 use crate::present::text::names;
 

@@ -2,10 +2,8 @@
 //! look like a recovery.
 
 use super::watcher_explanations::System;
-use crate::decide::advice::Advice;
-use crate::decide::alert::{Reason, State};
+use crate::message::{Advice, Event, Reason, State};
 use crate::present::report::{Status, open_alerts};
-use crate::publish::event::AlertEvent;
 
 const WARNING: &str = "s3 was removed from the meta group. Don't start or reconnect it with its old store";
 const CRASHED: (u32, &str) = (15, "s3 crashed; s1 says s3 lost 20s");
@@ -15,7 +13,7 @@ fn system(lines: &[(u32, &str)]) -> System {
     System::with_header("group s1 s2 s3 s4 leader s1 version 2.15", lines)
 }
 
-fn last<'a>(system: &'a System, check: &str) -> &'a AlertEvent {
+fn last<'a>(system: &'a System, check: &str) -> &'a Event {
     let events = &system.watcher.events;
     events.iter().rfind(|event| event.check == check).unwrap_or_else(|| panic!("{events:#?}"))
 }

@@ -7,10 +7,9 @@ use serde_json::{Value, json};
 
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
-use crate::decide::advice::Advice;
-use crate::decide::check::{Cause, CauseKind, Severity};
 use crate::decide::diagnosis::Replies;
 use crate::decide::open_alert::OpenAlert;
+use crate::message::{Advice, Cause, CauseKind, Event, Severity};
 use crate::observe::epoch::{Epoch, EpochInput};
 use crate::observe::view::HistoryTimes;
 use crate::pipeline::{Pipeline, Step};
@@ -20,7 +19,6 @@ use crate::present::report::selection::ChosenGroups;
 use crate::present::report::style::{Style, folded};
 use crate::present::report::{CheckReport, Report, open_alerts, text};
 use crate::present::table::{self, Shown};
-use crate::publish::event::AlertEvent;
 use crate::simulation::player::{BEGIN_NS, Script};
 use crate::support::{pipeline, pipeline_with};
 
@@ -29,7 +27,7 @@ pub(super) struct Observer {
     pub(super) pipeline: Pipeline,
     epochs: u64,
     last: Option<Step>,
-    pub(super) events: Vec<AlertEvent>,
+    pub(super) events: Vec<Event>,
 }
 
 impl Observer {

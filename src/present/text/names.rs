@@ -2,8 +2,8 @@
 
 use super::style::width;
 use crate::base::name::ShortNames;
-use crate::decide::check::{Cause, CauseKind};
 use crate::decide::watcher_report::WatcherReport;
+use crate::message::{Cause, CauseKind};
 use crate::observe::view::ClusterView;
 
 /// The percentage of the terminal's width that a peer name may use before names are shortened.

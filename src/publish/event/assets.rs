@@ -1,12 +1,12 @@
 //! Adds to an event what is known from the inventory of streams and consumers: which of them the fault affects
 //! (the impact), and how far a recovered peer's replicas have caught up.
 
-use super::AlertEvent;
-use crate::decide::alert::{Reason, Transition};
-use crate::decide::impact::{AssetReports, CatchUp, carries_impact};
+use crate::decide::alert::Transition;
+use crate::decide::impact::{AssetReports, carries_impact};
+use crate::message::{CatchUp, Event, Reason};
 use crate::observe::view::PeerView;
 
-impl AlertEvent {
+impl Event {
     /// Sets the impact and the catch-up from the inventory of streams and consumers.
     pub(super) fn add_assets(
         &mut self,

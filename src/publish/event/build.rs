@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 
 use super::summary::{EventText, PeerCounts};
 use super::summary_parts::{ImpactKind, SummaryParts};
-use super::{
-    AlertEvent, EVENT_TYPE, EventEpoch, EventGroup, EventPeer, Evidence, LIST_MAX, Monitor, NOTES_MAX,
-    Outgoing, explain_command, summary,
-};
+use super::{Outgoing, explain_command, summary};
 use crate::base::code;
 use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, AdviceContext, Caution, Responders};
-use crate::decide::alert::{Alert, Reason, Transition};
-use crate::decide::catch_up::CatchUpState;
+use crate::decide::alert::{Alert, Transition};
 use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::may_work_elsewhere;
-use crate::decide::check::{self, CauseKind, Check, Finding, Impact, clusters};
-use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, CatchUp, carries_impact};
+use crate::decide::check::{self, Check, Finding, Impact, clusters};
+use crate::decide::impact::{AssetReport, AssetReports, carries_impact};
+use crate::message::{
+    AssetImpact, CatchUp, CatchUpState, CauseKind, EVENT_TYPE, Event, EventEpoch, EventGroup, EventPeer,
+    Evidence, LIST_MAX, Monitor, NOTES_MAX, Reason,
+};
 use crate::observe::view::{
     self, Answer, ClusterView, EpochFacts, GroupView, History, Opinion, PeerView, Route,
 };
@@ -85,7 +85,7 @@ pub(crate) fn build(
     let advice =
         reported.map_or_else(|| Vec::from_iter(removal), |it| advice::for_finding(it, advice_context));
     let condition = check.about == check::Subject::Condition;
-    let mut event = AlertEvent {
+    let mut event = Event {
         event_type: format!("{EVENT_TYPE}.{}", check.event),
         id: format!("{}.{}", alert.incident, alert.sequence),
         timestamp: now.to_string(),

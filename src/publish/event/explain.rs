@@ -2,8 +2,9 @@
 
 use super::summary;
 use crate::base::code;
-use crate::decide::advice::{self, Advice, AdviceContext};
+use crate::decide::advice::{self, AdviceContext};
 use crate::decide::check::{self, Finding, Verdict};
+use crate::message::Advice;
 
 /// The headline and advice for a finding, for status reports that have no alert event to take them from.
 #[derive(Clone, Debug, PartialEq, Eq)]

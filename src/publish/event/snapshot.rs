@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::build::{event_epoch, opinion};
-use super::{EventEpoch, Monitor};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::AlertTable;
-use crate::decide::check::{self, CauseKind, Finding, Measure, Severity, Verdict};
+use crate::decide::check::{self, Finding, Verdict};
+use crate::message::{CauseKind, EventEpoch, Measure, Monitor, Severity};
 use crate::observe::epoch::Counts;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView};
 

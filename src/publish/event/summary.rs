@@ -7,15 +7,14 @@ use crate::base::code;
 use crate::base::name::{Name, join_some, thousands};
 use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::advice::Caution;
-use crate::decide::alert::{Alert, Reason, State};
+use crate::decide::alert::Alert;
 use crate::decide::check::attribution::Attribution;
 use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::{absentees, may_work_elsewhere, missing_peers, our_side};
 use crate::decide::check::{
-    self, CauseKind, Check, Finding, Grounds, Impact, ProbableCause, Site, Verdict, Witness, clusters,
-    offline,
+    self, Check, Finding, Impact, ProbableCause, Site, Verdict, Witness, clusters, offline,
 };
-use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
+use crate::message::{CauseKind, Diagnosis, DiagnosisKind, Grounds, Reason, State};
 use crate::observe::view::{Answer, EpochFacts, GroupView, PeerView, Run};
 
 /// The maximum number of responses to follow-up requests that an event's description quotes.
@@ -668,7 +667,8 @@ fn why_suspected(result: &Finding) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::decide::check::{Cause, Problem, Severity};
+    use crate::decide::check::Problem;
+    use crate::message::{Cause, Severity};
 
     #[test]
     fn suspected_site_outage_is_not_stated_as_fact() {

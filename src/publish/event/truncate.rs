@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::{AlertEvent, EVENT_BYTES_MAX, Outgoing};
-use crate::decide::advice::Advice;
+use super::{EVENT_BYTES_MAX, Outgoing};
+use crate::message::{Advice, Event};
 
 /// Removes entries from the longest list until the event has at most [`EVENT_BYTES_MAX`] bytes or all lists
 /// are empty. The state, the names, the numbers, the summary and a warning against data loss stay complete.
-pub(super) fn fit(event: &mut AlertEvent) {
+pub(super) fn fit(event: &mut Event) {
     truncate_to(event, EVENT_BYTES_MAX);
 }
 
 /// Truncates an event's lists until its payload is at most `limit` bytes.
-fn truncate_to(event: &mut AlertEvent, limit: usize) {
+fn truncate_to(event: &mut Event, limit: usize) {
     while bytes(event) > limit {
         let Some(list) = drop_repetition(event).or_else(|| drop_entry(event)) else { return };
         *event.left_out.entry(list.to_owned()).or_default() += 1;
@@ -98,7 +98,7 @@ pub(super) fn bytes(message: &impl serde::Serialize) -> usize {
 
 /// Removes what the event says in another way too: first the description, and then the last of the streams that
 /// the impact counts. Returns the key for counting the item in `left_out`.
-fn drop_repetition(event: &mut AlertEvent) -> Option<&'static str> {
+fn drop_repetition(event: &mut Event) -> Option<&'static str> {
     event.description.take().map(|_| "description").or_else(|| {
         let impacts = [&mut event.impact, &mut event.local_impact, &mut event.possible_impact];
         let dropped = impacts.into_iter().flatten().filter_map(|impact| impact.worst.pop());
@@ -107,7 +107,7 @@ fn drop_repetition(event: &mut AlertEvent) -> Option<&'static str> {
 }
 
 /// Removes the fields that relate an alert to the streams, to other alerts and to the runbook.
-fn drop_context(event: &mut AlertEvent) {
+fn drop_context(event: &mut Event) {
     (event.impact, event.local_impact, event.possible_impact, event.catch_up) = (None, None, None, None);
     (event.quorum_incident, event.recovered_at, event.well_since) = (None, None, None);
     (event.explain, event.rule, event.kept_running) = (None, None, false);
@@ -115,7 +115,7 @@ fn drop_context(event: &mut AlertEvent) {
 
 /// Removes the last entry of the longest list and returns the name of the list. Of equally long lists, it
 /// takes the least important one.
-fn drop_entry(event: &mut AlertEvent) -> Option<&'static str> {
+fn drop_entry(event: &mut Event) -> Option<&'static str> {
     let mut none = BTreeMap::new();
     let mut nothing = Vec::new();
     let (reporters, routes) = match &mut event.evidence {
@@ -170,12 +170,12 @@ impl TruncatableField for BTreeMap<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::decide::diagnosis::Diagnosis;
+    use crate::message::Diagnosis;
 
     /// A real event with as much content as possible, from servers whose names have this many bytes.
-    fn largest_event(name_bytes: usize) -> AlertEvent {
+    fn largest_event(name_bytes: usize) -> Event {
         let kept = include_str!("../../../tests/data/events/v1/meta_001-firing-diagnosed.json");
-        let mut event: AlertEvent = serde_json::from_str(kept).expect("an event");
+        let mut event: Event = serde_json::from_str(kept).expect("an event");
         let names: Vec<String> =
             (1..=5).map(|number| format!("s{number:0>width$}", width = name_bytes - 1)).collect();
         let for_each_server = |word: &str| names.iter().map(|name| (name.clone(), word.to_owned())).collect();
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn typical_event_fits_1024_bytes() {
         let kept = include_str!("../../../tests/data/events/v1/meta_001-firing-reported.json");
-        let event: AlertEvent = serde_json::from_str(kept).expect("an event");
+        let event: Event = serde_json::from_str(kept).expect("an event");
         let subject = event.subject("metawatch", "s3");
         let mut outgoing = Outgoing { headers: event.headers(&subject), subject, event };
         assert_eq!(fit_to(&mut outgoing, 1_024), Fit::Shortened, "{} bytes", message_bytes(&outgoing));
@@ -263,7 +263,7 @@ mod tests {
     #[test]
     fn small_event_is_unchanged() {
         let kept = include_str!("../../../tests/data/events/v1/meta_001-firing-observed.json");
-        let event: AlertEvent = serde_json::from_str(kept).expect("an event");
+        let event: Event = serde_json::from_str(kept).expect("an event");
         let mut fitted = event.clone();
         fit(&mut fitted);
         assert_eq!(fitted, event);

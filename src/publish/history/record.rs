@@ -12,11 +12,10 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::base::code;
 use crate::base::stamp::{Stamp, parse_wall_ns};
-use crate::decide::alert::{Alert, State};
-use crate::decide::check::{CauseKind, ProbableCause, Severity, by_code};
-use crate::decide::impact::AssetImpact;
-use crate::publish::event::heartbeat::ActiveIncident;
-use crate::publish::event::{AlertEvent, LIST_MAX, Outgoing};
+use crate::decide::alert::Alert;
+use crate::decide::check::{ProbableCause, by_code};
+use crate::message::{ActiveAlert, AssetImpact, CauseKind, Event, LIST_MAX, Severity, State};
+use crate::publish::event::Outgoing;
 use causes::CauseHistory;
 
 /// An incident. Its times are RFC 3339, UTC.
@@ -154,8 +153,8 @@ impl IncidentRecord {
     /// Creates a record from a single event.
     pub(super) fn of(outgoing: &Outgoing) -> Self {
         let event = &outgoing.event;
-        let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since, .. } =
-            ActiveIncident::reported_by(event);
+        let ActiveAlert { check, group, peer, name, state, severity, incident, seq, since, .. } =
+            ActiveAlert::reported_by(event);
         // Ignore the impact in a `resolved` event: if any streams are still affected, another fault is the
         // cause.
         let impact = event.impact.clone().filter(|_| state != State::Resolved);
@@ -219,8 +218,8 @@ impl IncidentRecord {
     /// Creates a history record from an open alert, for when the history file with the alert's events was
     /// lost.
     pub(super) fn of_alert(alert: &Alert, cause: Option<CauseKind>, now: Stamp) -> Self {
-        let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since, .. } =
-            ActiveIncident::of(alert);
+        let ActiveAlert { check, group, peer, name, state, severity, incident, seq, since, .. } =
+            ActiveAlert::of(alert);
         let title = by_code(&check).map_or("", |check| check.title);
         Self {
             incident,
@@ -353,7 +352,7 @@ impl IncidentRecord {
     }
 }
 
-fn lost_data(event: &AlertEvent) -> Vec<String> {
+fn lost_data(event: &Event) -> Vec<String> {
     let cause =
         event.cause.as_ref().filter(|_| event.check == code::META_109 && event.state == State::Firing);
     cause.map(|cause| cause.because.clone()).unwrap_or_default()

@@ -1,9 +1,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::decide::alert::State::{self, Firing, Resolved, Suspected};
-use crate::decide::check::CauseKind;
-use crate::publish::event::AlertEvent;
+use crate::message::State::{self, Firing, Resolved, Suspected};
+use crate::message::{CauseKind, Event};
 
 const FIRING: &str = include_str!("../../../tests/data/events/v1/meta_001-firing-observed.json");
 
@@ -13,7 +12,7 @@ fn at(seconds: u64) -> Stamp {
 
 /// Returns an event sent at second `seq`, for an incident that began at second 0.
 fn event(incident: &str, seq: u64, state: State) -> Outgoing {
-    let mut event: AlertEvent = serde_json::from_str(FIRING).unwrap();
+    let mut event: Event = serde_json::from_str(FIRING).unwrap();
     (event.incident, event.seq, event.state) = (incident.to_owned(), seq, state);
     (event.since, event.timestamp) = (at(0).to_string(), at(seq).to_string());
     event.severity = if state == Suspected { Severity::Warning } else { Severity::Critical };

@@ -7,7 +7,7 @@ use super::*;
 const FIRING: &str = include_str!("../../../tests/data/events/v1/meta_001-firing-reported.json");
 
 fn outgoing(incident: &str, seq: u64, state: State) -> Outgoing {
-    let mut event: crate::publish::event::AlertEvent = serde_json::from_str(FIRING).unwrap();
+    let mut event: crate::message::Event = serde_json::from_str(FIRING).unwrap();
     event.incident = incident.to_owned();
     event.seq = seq;
     event.id = format!("{incident}.{seq}");

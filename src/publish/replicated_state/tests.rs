@@ -8,7 +8,7 @@ fn now() -> Stamp {
 }
 
 fn outgoing() -> Outgoing {
-    let event: AlertEvent = serde_json::from_str(FIRING).unwrap();
+    let event: Event = serde_json::from_str(FIRING).unwrap();
     let subject = event.subject("metawatch", "s3");
     Outgoing { headers: event.headers(&subject), subject, event }
 }

@@ -53,7 +53,7 @@ pub struct ForwardFlags {
     pub test: bool,
     /// Subject prefix for alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
-    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     pub prefix: String,
 }
 

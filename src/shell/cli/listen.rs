@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::values;
-use crate::decide::alert::State;
+use crate::message::State;
 
 /// The formats of lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -65,6 +65,6 @@ pub struct ListenFlags {
     pub within: Option<Duration>,
     /// Subject prefix for alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
-    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     pub prefix: String,
 }

@@ -54,7 +54,7 @@ pub(crate) struct HistoryArgs {
     format: LineFormat,
     /// Subject prefix of the watchers (their --prefix)
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
-    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     prefix: String,
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct ImpactArgs {
     group: Vec<String>,
     /// Subject prefix of the watchers (their --prefix)
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
-    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     prefix: String,
 }
 

@@ -1,6 +1,6 @@
 //! The global flags and the environment, which every command receives.
 
-use crate::publish::event::PREFIX;
+use crate::message::PREFIX;
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env};
 

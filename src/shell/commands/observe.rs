@@ -16,13 +16,13 @@ use crate::decide::check::{
 use crate::decide::impact;
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_report::{GroupNames, WatcherReport};
+use crate::message::PREFIX;
 use crate::observe::inventory::Inventories;
 use crate::observe::view::{GroupView, RemarkKind};
 use crate::pipeline::{Settings, Step};
 use crate::present::assets::AssetOverview;
 use crate::present::report::CheckReport;
 use crate::present::report::settled::SETTLED;
-use crate::publish::event::PREFIX;
 use crate::shell::cli::{RuleFlags, values};
 use crate::shell::failure::Failure;
 use crate::shell::files::offline;

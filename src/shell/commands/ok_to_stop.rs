@@ -79,7 +79,7 @@ pub(crate) struct StopArgs {
     group: Option<String>,
     /// The --prefix of a running watcher, whose alerts are taken into account
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
-    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     prefix: String,
     /// Output format
     #[arg(long, value_enum, default_value_t)]

@@ -4,8 +4,8 @@ use std::hash::BuildHasher;
 
 use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
+use crate::message::{Monitor, PREFIX};
 use crate::pipeline::Settings;
-use crate::publish::event::{Monitor, PREFIX};
 use crate::shell::cli::{LifeFlags, RuleFlags};
 
 pub(super) fn monitor(name: String, instance: impl Into<String>) -> Monitor {

@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::base::name::Name;
 use crate::decide::watcher_report::{KnownGroup, WatcherReport};
 use crate::doctor::watchers::Watchers;
-use crate::publish::event::Heartbeat;
+use crate::message::Heartbeat;
 
 /// The maximum total number of messages to read.
 const MESSAGES_MAX: usize = 10_000;

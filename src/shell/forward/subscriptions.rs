@@ -12,7 +12,7 @@ use crate::base::rejection::Rejection;
 use crate::doctor::forwarders;
 use crate::doctor::rights::SHIPPED_INBOX;
 use crate::forward::{self, Forward};
-use crate::publish::event::{AlertEvent, Heartbeat};
+use crate::message::{Event, Heartbeat};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::log;
 use crate::shell::failure::Failure;
@@ -148,7 +148,7 @@ impl Subscriptions {
             }
             FeedMessage::Rejection(link) => forward.set_connection_status(link, now),
             FeedMessage::Alert(message) => {
-                match (read::<AlertEvent>(&message.payload), str::from_utf8(&message.payload)) {
+                match (read::<Event>(&message.payload), str::from_utf8(&message.payload)) {
                     (Ok(event), Ok(raw)) => forward.handle_event(&event, raw, now).iter().for_each(log),
                     (Err(detail), _) => unreadable(&message, detail),
                     (_, Err(error)) => unreadable(&message, error.to_string()),

@@ -11,10 +11,8 @@ use super::ask_watcher::{NoResponse, query_watcher};
 use super::service::history::request;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
-use crate::publish::event::heartbeat::ActiveIncident;
-use crate::publish::event::incidents::{Incidents, Missed, Novelty, OtherSender, Quiet};
-use crate::publish::event::{AlertEvent, Heartbeat};
+use crate::message::incidents::{Incidents, Missed, Novelty, OtherSender, Quiet};
+use crate::message::{ActiveAlert, Event, Heartbeat, State};
 use crate::publish::history::{HistoryQuery, HistoryReply, IncidentRecord};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
@@ -54,7 +52,7 @@ pub enum ListenEvent<'a> {
         /// The subject that the event was published on.
         subject: &'a str,
         /// The decoded event.
-        event: Box<AlertEvent>,
+        event: Box<Event>,
         /// The unchanged payload.
         raw: &'a [u8],
     },
@@ -67,7 +65,7 @@ pub enum ListenEvent<'a> {
         /// The subject of the heartbeat.
         subject: &'a str,
         /// The incident in its current state.
-        incident: &'a ActiveIncident,
+        incident: &'a ActiveAlert,
     },
     /// A message that is neither a valid event nor a valid heartbeat.
     Unreadable {
@@ -243,7 +241,7 @@ impl Listener {
         heartbeat: &Heartbeat,
         now: Stamp,
         emit: &mut dyn FnMut(ListenEvent<'_>),
-    ) -> Vec<ActiveIncident> {
+    ) -> Vec<ActiveAlert> {
         self.heartbeats_denied = false;
         if !std::mem::replace(&mut self.reported_first, true) {
             emit(ListenEvent::First(heartbeat));
@@ -273,7 +271,7 @@ impl Listener {
     /// there.
     fn report_from_history(
         &mut self,
-        incident: &ActiveIncident,
+        incident: &ActiveAlert,
         records: &[IncidentRecord],
         prefix: &str,
         now: Stamp,
@@ -282,8 +280,8 @@ impl Listener {
         let record = records.iter().find(|record| record.incident == incident.incident);
         let Some((_, raw)) = record.and_then(|record| record.events.last_key_value()) else { return false };
         let raw = raw.get().as_bytes();
-        let is_it = |event: &AlertEvent| event.state == incident.state && event.seq >= incident.seq;
-        let Some(event) = read::<AlertEvent>(raw).ok().filter(|event| is_it(event)) else { return false };
+        let is_it = |event: &Event| event.state == incident.state && event.seq >= incident.seq;
+        let Some(event) = read::<Event>(raw).ok().filter(|event| is_it(event)) else { return false };
         // Record the event, so that it is recognized as a duplicate if it is published again.
         self.incidents.event(&event, now.since(self.started));
         emit(ListenEvent::Alert { subject: &event.subject(prefix, &incident.name), event, raw });

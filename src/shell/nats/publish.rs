@@ -26,7 +26,8 @@ use tracing::{Instrument, Span};
 
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
-use crate::publish::event::{Heartbeat, Outgoing};
+use crate::message::Heartbeat;
+use crate::publish::event::Outgoing;
 use crate::publish::outbox::Dispatched;
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{LinkEvent, Operation};

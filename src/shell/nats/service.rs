@@ -28,14 +28,14 @@ use crate::base::stamp::millis;
 use crate::decide::alert::AlertTable;
 use crate::decide::open_alert::AlertExplanation;
 use crate::decide::watcher_report::KnownGroup;
+use crate::message::{ActiveAlert, Monitor, Status};
 use crate::pipeline::{Settings, Step};
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
 use crate::present::report::open_alerts::explain_in_reply;
 use crate::present::report::table::{self, Shown};
 use crate::present::report::{CheckReport, Report};
-use crate::publish::event::Monitor;
-use crate::publish::event::heartbeat::{ActiveIncident, Status, worst_first};
+use crate::publish::event::heartbeat::worst_first;
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{LinkEvent, Operation};
 use micro::{Endpoint, MicroService, PendingRequest, QUEUE, Response, ServiceError, Verb};
@@ -154,7 +154,7 @@ struct AlertsReply<'a> {
     summary: &'a str,
     /// How many incidents are open.
     incidents: usize,
-    alerts: Vec<Extended<ActiveIncident, AlertExplanation>>,
+    alerts: Vec<Extended<ActiveAlert, AlertExplanation>>,
     groups: Vec<KnownGroup>,
     monitor: &'a Monitor,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -549,7 +549,7 @@ fn overview<'a>(result: &'a Step, alerts: &AlertTable) -> AlertsReply<'a> {
     let assessment = Assessment::new(result, alerts).with_assets(&assets);
     let alerts = worst_first(alerts);
     let listed = |(index, alert)| Extended {
-        base: ActiveIncident::of(alert),
+        base: ActiveAlert::of(alert),
         extra_fields: explain_in_reply(&assessment, index, alert),
     };
     AlertsReply {

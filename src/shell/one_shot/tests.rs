@@ -18,8 +18,7 @@ async fn check(set_up: impl FnOnce(&Fake)) -> Outcome {
     set_up(&fake);
     let clock = Clock::for_tests();
     let collector = Collector::on(port, clock, CollectorOptions::default()).await;
-    let monitor =
-        crate::publish::event::Monitor { name: "t".into(), version: "0".into(), instance: "i".into() };
+    let monitor = crate::message::Monitor { name: "t".into(), version: "0".into(), instance: "i".into() };
     let settings =
         Settings { rules: Default::default(), life: Default::default(), monitor, prefix: "metawatch".into() };
     let config = ConnectConfig::resolve(&ConnectFlags::default(), &Env::default()).unwrap();

@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::effect::{AlertLink, DeliveryReport, Effect, Line, LinkNews, Order, Published, Stored};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
-use crate::publish::event::fit_heartbeat;
-use crate::publish::event::{Fit, Heartbeat, Outgoing, fit_to, header_bytes};
+use crate::message::Heartbeat;
+use crate::publish::event::{Fit, Outgoing, fit_heartbeat, fit_to, header_bytes};
 use crate::publish::outbox::{Dispatched, Outbox};
 
 /// The maximum number of events that may wait for delivery.
@@ -431,7 +431,7 @@ mod tests {
     const FIRING: &str = include_str!("../../../tests/data/events/v1/meta_001-firing-reported.json");
 
     fn outgoing(incident: usize) -> Outgoing {
-        let mut event: crate::publish::event::AlertEvent = serde_json::from_str(FIRING).unwrap();
+        let mut event: crate::message::Event = serde_json::from_str(FIRING).unwrap();
         event.incident = format!("i{incident}");
         event.id = format!("i{incident}.1");
         Outgoing { subject: "metawatch.alert.x".to_owned(), headers: Vec::new(), event }

@@ -11,11 +11,11 @@ use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
 use crate::decide::impact::{HealthResponses, HealthRound};
+use crate::message::{Event, Heartbeat};
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::GateReport;
 use crate::observe::inventory::{Inventories, InventoryRefresh, RefreshResult};
 use crate::pipeline::FollowUp;
-use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::watcher::election::{AuxState, PeerMessage};
@@ -201,7 +201,7 @@ pub(crate) enum Effect {
     /// until [`Wake::AuxStateSaved`] reports the result.
     SaveAuxState(AuxState, Arc<RawValue>),
     /// Log a new event.
-    Announce(Box<AlertEvent>),
+    Announce(Box<Event>),
     /// Write a line to the log.
     Log(Line),
     /// Exit the main loop.

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::decide::check::{Severity, Verdict};
+use crate::decide::check::Verdict;
+use crate::message::{ActiveAlert, Severity};
 use crate::pipeline::{Pipeline, Step};
-use crate::publish::event::heartbeat::{ActiveIncident, worst_first};
+use crate::publish::event::heartbeat::worst_first;
 
 /// The critical alerts' summaries in the last heartbeat, by incident ID, each with the alert's `seq` at that
 /// time.
@@ -14,7 +15,7 @@ pub(super) struct ListedSummaries(BTreeMap<String, (u64, String)>);
 impl ListedSummaries {
     /// Adds what a page needs, such as the summary, to each critical alert in the `active` list of the heartbeat
     /// of `step`.
-    pub(super) fn complete(&mut self, active: &mut [ActiveIncident], pipeline: &Pipeline, step: &Step) {
+    pub(super) fn complete(&mut self, active: &mut [ActiveAlert], pipeline: &Pipeline, step: &Step) {
         let mut before = std::mem::take(&mut self.0);
         let listed = active.iter_mut().zip(worst_first(pipeline.alert_table()));
         for (entry, alert) in listed.filter(|(_, alert)| alert.severity() == Severity::Critical) {

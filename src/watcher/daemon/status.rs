@@ -6,13 +6,13 @@ use super::Daemon;
 use super::effect::Line;
 use super::loss_counters::LossKind;
 use crate::base::stamp::Stamp;
+use crate::message::Status;
 use crate::observe::view::ClusterView;
 use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, reasons};
 use crate::present::status::numbers::{LeaderChanges, Numbers, Seen};
 use crate::present::status::vitals::Vitals;
 use crate::present::status::{Limits, PublishingStatus, RecentEvents, StatusContext, SystemStatus, Totals};
-use crate::publish::event::heartbeat::Status;
 use crate::watcher::election::Role;
 
 /// A poll result is shown as current for this long, or for four poll intervals if that is longer. Heartbeats

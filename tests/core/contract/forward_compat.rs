@@ -7,9 +7,7 @@ use serde_json::{Value, json};
 use super::SCHEMA;
 use crate::base::stamp::Stamp;
 use crate::core::scenarios::BEGIN_NS;
-use crate::decide::alert::Reason;
-use crate::decide::check::CauseKind;
-use crate::publish::event::AlertEvent;
+use crate::message::{CauseKind, Event, Reason};
 use crate::support::{path, pipeline};
 
 fn future_event() -> Value {
@@ -29,12 +27,12 @@ fn future_event() -> Value {
 fn event_with_unknown_values_parses() {
     let mut later = future_event();
     assert_eq!(SCHEMA.violation(&later), None);
-    let event: AlertEvent = serde_json::from_value(later.clone()).unwrap();
+    let event: Event = serde_json::from_value(later.clone()).unwrap();
     assert_eq!((event.reason, event.measure), (Reason::Updated, None));
     assert_eq!((event.cause.unwrap().kind, event.diagnosis[0].kind), (CauseKind::Unknown, None));
     assert_eq!(event.summary, later["summary"]);
     later["state"] = json!("later");
-    assert!(SCHEMA.violation(&later).is_some() && serde_json::from_value::<AlertEvent>(later).is_err());
+    assert!(SCHEMA.violation(&later).is_some() && serde_json::from_value::<Event>(later).is_err());
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::play::{lines, play_lines, read};
-use crate::decide::alert::State;
+use crate::message::State;
 use crate::support::path;
 
 /// Plays a recording, and returns a function that looks up the firing events about a server.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::stamp::Stamp;
+use crate::message::Monitor;
 use crate::observe::epoch::{Epoch, EpochInput};
 use crate::pipeline::{Pipeline, Step};
 use crate::present::assessment::Assessment;
@@ -12,7 +13,6 @@ use crate::present::report::selection::ChosenGroups;
 use crate::present::screen::Viewer;
 use crate::present::status::numbers::{LeaderChanges, Numbers, Seen};
 use crate::present::status::{Limits, PublishingStatus, RecentEvents, StatusContext, SystemStatus, Totals};
-use crate::publish::event::Monitor;
 use crate::simulation::model::{Group, World, server};
 use crate::support::pipeline;
 

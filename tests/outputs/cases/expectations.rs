@@ -5,9 +5,8 @@ use std::time::Duration;
 use regex::Regex;
 use serde_json::Value;
 
-use crate::decide::alert::State;
+use crate::message::{Event, State};
 use crate::outputs::program::run;
-use crate::publish::event::AlertEvent;
 
 /// The explanation of a failed expectation is truncated to this many characters.
 const EXPLANATION_MAX: usize = 300;
@@ -21,13 +20,13 @@ pub(crate) struct ReportedEvent {
     pub(crate) words: String,
     /// `words`, followed by the description, the reasons, the advice, the diagnosis and the summary.
     pub(crate) text: String,
-    pub(crate) event: AlertEvent,
+    pub(crate) event: Event,
     /// A copy of the event in which the full description replaces the summary.
-    pub(crate) with_full_summary: AlertEvent,
+    pub(crate) with_full_summary: Event,
 }
 
 impl ReportedEvent {
-    pub(crate) fn new(at: Duration, event: AlertEvent, with_full_summary: AlertEvent) -> Self {
+    pub(crate) fn new(at: Duration, event: Event, with_full_summary: Event) -> Self {
         let words = crate::core::scenarios::describe_event(&event);
         let text =
             format!("{words}: {} | {}", crate::support::texts(&with_full_summary).join(" | "), event.summary);

@@ -6,15 +6,16 @@ use serde_json::{Value, json};
 
 use super::{Truth, contradictions, contradictions_of_report, truth_at, truths};
 use crate::core::{recordings, scenarios};
+use crate::message::Event;
 use crate::outputs::cases::{self, Case, Observation};
-use crate::publish::event::{AlertEvent, Outgoing};
+use crate::publish::event::Outgoing;
 use crate::support::{one_in, with_full_summary};
 
 /// A recording, and the alert events that metawatch publishes for it.
 struct Input {
     name: String,
     recording: String,
-    events: Vec<AlertEvent>,
+    events: Vec<Event>,
 }
 
 impl Input {
@@ -32,7 +33,7 @@ const REPORTED_BYTES_MAX: usize = 300_000;
 
 /// Returns two copies of the event, one with the long description as its summary and one unchanged, so that
 /// both texts are checked for contradictions.
-fn both_forms(outgoing: &Outgoing) -> [AlertEvent; 2] {
+fn both_forms(outgoing: &Outgoing) -> [Event; 2] {
     [with_full_summary(&outgoing.event), outgoing.event.clone()]
 }
 

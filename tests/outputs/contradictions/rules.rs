@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::Truth;
 use super::statement::Statement;
-use crate::decide::check::CauseKind;
+use crate::message::CauseKind;
 
 type Rule = fn(&Statement, Option<&Truth>) -> Option<&'static str>;
 

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{Truth, contradictions, contradictions_of_report};
-use crate::decide::check::CauseKind;
-use crate::publish::event::AlertEvent;
+use crate::message::{CauseKind, Event};
 use crate::support::path;
 
 /// Returns the event for a crash of s1, with evidence from s2 and s3.
@@ -31,7 +30,7 @@ fn found(changes: &[(&str, Value)], truth: &Truth) -> Vec<String> {
         let (parent, key) = pointer.rsplit_once('/').expect("a pointer");
         event.pointer_mut(parent).expect("a parent")[key] = value.clone();
     }
-    let event: AlertEvent = serde_json::from_value(event).expect("an event");
+    let event: Event = serde_json::from_value(event).expect("an event");
     let found = contradictions(&event, Some(truth));
     found.iter().map(|found| found.split(':').next().unwrap_or_default().to_owned()).collect()
 }
@@ -40,7 +39,7 @@ fn found(changes: &[(&str, Value)], truth: &Truth) -> Vec<String> {
 fn valid_events_have_no_contradictions() {
     assert_eq!(found(&[], &truth()), Vec::<String>::new());
     for file in crate::support::files("events/v1", ".json") {
-        let event: AlertEvent =
+        let event: Event =
             serde_json::from_slice(&std::fs::read(&file).expect("an event")).expect("an event");
         // Ignore one known contradiction: the first release reported `lost its quorum` although enough peers
         // responded.

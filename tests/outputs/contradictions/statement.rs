@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::base::stamp::parse_wall_ns;
-use crate::publish::event::{AlertEvent, EventGroup, Evidence};
+use crate::message::{Event, EventGroup, Evidence};
 
 /// What one event or finding states about a peer or group.
 #[derive(Clone, Debug, Default)]
@@ -29,7 +29,7 @@ pub(crate) struct Statement {
 }
 
 impl Statement {
-    pub(crate) fn of_event(event: &AlertEvent) -> Self {
+    pub(crate) fn of_event(event: &Event) -> Self {
         let reason = serde_json::to_value(event.reason).expect("a reason");
         let command =
             |command: &Option<String>| command.as_ref().map_or(String::new(), |text| format!(": {text}"));

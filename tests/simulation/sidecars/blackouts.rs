@@ -3,9 +3,7 @@
 use super::node::stamp;
 use super::story::Story;
 use super::{SERVERS, promises};
-use crate::decide::alert::State;
-use crate::decide::check::Severity;
-use crate::publish::event::AlertEvent;
+use crate::message::{Event, Severity, State};
 use crate::publish::history::HistoryQuery;
 use crate::watcher::daemon::Wake;
 
@@ -47,7 +45,7 @@ impl Story {
     }
 
     /// Lets every watcher take over in turn, and returns all published events without duplicates.
-    fn events_after_takeovers(&mut self) -> Vec<AlertEvent> {
+    fn events_after_takeovers(&mut self) -> Vec<Event> {
         self.run_for(12_000);
         assert_eq!(promises::history(self, &[]), Ok(()));
         for _ in 1..self.nodes.len() {

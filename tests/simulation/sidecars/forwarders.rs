@@ -10,7 +10,8 @@ use super::node::stamp;
 use super::story::Story;
 use crate::forward::answer::Answer;
 use crate::forward::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SavedForward};
-use crate::publish::event::{Heartbeat, Outgoing};
+use crate::message::Heartbeat;
+use crate::publish::event::Outgoing;
 
 /// The two simulated receivers: a webhook that deduplicates by idempotency key, and PagerDuty.
 pub(super) const PAGERS: [ReceiverAudience; 2] = [ReceiverAudience::Program, ReceiverAudience::Pager];

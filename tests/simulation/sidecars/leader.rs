@@ -4,7 +4,7 @@
 use super::INTERVAL;
 use super::node::stamp;
 use super::story::Story;
-use crate::decide::alert::State;
+use crate::message::State;
 use crate::publish::outbox::Dispatched;
 use crate::watcher::daemon::{AlertLink, DeliveryReport, LinkNews, Published, Wake};
 

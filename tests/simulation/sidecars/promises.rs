@@ -8,9 +8,7 @@ use super::node::stamp;
 use super::outages::{GRACE, Outage, Trial};
 use super::story::Story;
 use crate::base::stamp::parse_wall_ns;
-use crate::decide::alert::State;
-use crate::decide::check::Severity;
-use crate::decide::impact::ImpactCounts;
+use crate::message::{ImpactCounts, Severity, State};
 use crate::publish::event::Outgoing;
 use crate::publish::history::HistoryQuery;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::node::Node;
 use super::story::Story;
-use crate::decide::alert::State;
+use crate::message::State;
 use crate::publish::event::Outgoing;
 
 impl Story {

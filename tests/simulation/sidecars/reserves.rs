@@ -4,7 +4,7 @@
 use super::node::Node;
 use super::story::Story;
 use super::{INTERVAL, TICK};
-use crate::decide::alert::State;
+use crate::message::State;
 use crate::simulation::model::ReplyMode;
 use crate::watcher::election::Role;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::story::Story;
 use super::{TICK, check_published_once, check_resolved, seeds};
-use crate::decide::alert::State;
+use crate::message::State;
 
 /// Returns a simulation with an open incident, the index of the active watcher, and the index of another
 /// watcher.

@@ -1,9 +1,7 @@
 //! Compares the cause and the advice of an event with what really happened.
 
 use super::system::{Ms, Process, System};
-use crate::decide::alert::State;
-use crate::decide::check::CauseKind;
-use crate::publish::event::AlertEvent;
+use crate::message::{CauseKind, Event, State};
 
 /// The last time at which a server was in each of these conditions. An alert's reported cause is checked
 /// against these times.
@@ -35,7 +33,7 @@ impl Past {
     /// Checks that the event's cause really happened to the server after the time `since`. Returns an
     /// explanation if it did not.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other causes claim nothing certain")]
-    pub(super) fn wrong_cause(&self, event: &AlertEvent, since: Ms) -> Option<&'static str> {
+    pub(super) fn wrong_cause(&self, event: &Event, since: Ms) -> Option<&'static str> {
         let (last, why) = match event.cause.as_ref()?.kind {
             CauseKind::Stopping => (self.stopped, "it was not stopped"),
             CauseKind::Crashed => (self.disconnected, "its routes did not close, or only timed out"),
@@ -53,7 +51,7 @@ impl Past {
 
 /// Returns an explanation if the event's advice is missing or harmful. The advice may rely on server state as
 /// old as `since`.
-pub(super) fn wrong_advice(event: &AlertEvent, peer: Option<&Past>, since: Ms) -> Option<&'static str> {
+pub(super) fn wrong_advice(event: &Event, peer: Option<&Past>, since: Ms) -> Option<&'static str> {
     let commands = || event.advice.iter().filter_map(|advice| advice.command.as_deref());
     let advises = |word: &str| commands().any(|command| command.to_lowercase().contains(word));
     if event.state == State::Firing && event.cause.is_some() && event.advice.is_empty() {

@@ -9,9 +9,8 @@ use super::raft::ELECTION_MAX;
 use super::system::{Ms, SERVERS_MAX, System, TICK};
 use super::trial::{Fault, FaultKind, Trial};
 use super::watcher::{EpochEvents, LATE_MAX};
-use crate::decide::alert::{Reason, State};
+use crate::message::{Event, Reason, State};
 use crate::pipeline::Pipeline;
-use crate::publish::event::AlertEvent;
 
 /// A peer must be back for this long before its absence counts as over, because the leader needs up to one
 /// Raft heartbeat to notice the return.
@@ -355,7 +354,7 @@ impl Judge {
         self.broken.take().map_or(Ok(()), Err)
     }
 
-    fn record(&mut self, system: &System, event: &AlertEvent) {
+    fn record(&mut self, system: &System, event: &Event) {
         let firing = event.state == State::Firing;
         match event.check.as_str() {
             "META_001" => {
@@ -372,7 +371,7 @@ impl Judge {
     }
 
     /// Checks that an alert's incidents don't overlap, and that the events of each are numbered without gaps.
-    fn in_order(&mut self, event: &AlertEvent) -> Option<(Rule, &'static str)> {
+    fn in_order(&mut self, event: &Event) -> Option<(Rule, &'static str)> {
         let peer = event.peer.as_ref().map(|peer| peer.id.clone()).unwrap_or_default();
         let sequence = self.sequences.entry(event.incident.clone()).or_default();
         *sequence += 1;
@@ -395,7 +394,7 @@ impl Judge {
     fn is_true(
         &mut self,
         system: &System,
-        event: &AlertEvent,
+        event: &Event,
         reported: &EpochEvents,
     ) -> Option<(Rule, &'static str)> {
         let who = subject(system, event);
@@ -451,7 +450,7 @@ impl Judge {
     fn is_explained(
         &self,
         system: &System,
-        event: &AlertEvent,
+        event: &Event,
         reported: &EpochEvents,
     ) -> Option<(Rule, &'static str)> {
         let truth = subject(system, event).map(|who| &self.servers[who]);
@@ -494,7 +493,7 @@ fn slowest<'a>(faults: impl Iterator<Item = &'a Fault>, server: Option<usize>) -
 
 /// Returns the server that an event is about. It matches by ID, because the name may be unknown after
 /// restarts.
-fn subject(system: &System, event: &AlertEvent) -> Option<usize> {
+fn subject(system: &System, event: &Event) -> Option<usize> {
     let id = &event.peer.as_ref()?.id;
     system.servers.iter().position(|server| server.id == *id)
 }

@@ -3,9 +3,9 @@
 use super::examine::ExaminedPeer;
 use super::facts::{Fact, Fact::*, Facts};
 use super::reasons::*;
-use crate::decide::check::CauseKind as Kind;
 use crate::decide::check::ProbableCause::{self, Plain};
 use crate::decide::check::unreachable::disconnected_own_server;
+use crate::message::CauseKind as Kind;
 use crate::observe::view::{Answer, MetaHealth, ROUTE_TIMEOUT_MIN, Route};
 
 #[rustfmt::skip]

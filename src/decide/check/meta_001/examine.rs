@@ -13,7 +13,8 @@ use crate::base::stamp::Stamp;
 use crate::decide::check::announced::STARTING_MAX;
 use crate::decide::check::returning::{has_returned, is_behind_a_catch_up, may_miss_heartbeats};
 use crate::decide::check::unreachable::disconnected_own_server;
-use crate::decide::check::{CauseKind, Context, Finding, Verdict, meta_103, meta_104};
+use crate::decide::check::{Context, Finding, Verdict, meta_103, meta_104};
+use crate::message::CauseKind;
 use crate::observe::view::{Answer, Contact, GroupView, MESH_MAX, MetaHealth, PeerView, Streak};
 use crate::observe::wire::{AnnouncementKind, Row, responds_in_lame_duck_mode};
 

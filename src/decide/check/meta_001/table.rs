@@ -2,8 +2,8 @@
 
 use super::facts::{Fact, Fact::*, Facts};
 use crate::base::rules::Basis;
-use crate::decide::check::Grounds;
 use crate::decide::check::Verdict::{self, Clear, Fault, Gone, Suspect, Unknown};
+use crate::message::Grounds;
 
 #[rustfmt::skip]
 pub(super) const TABLE: &[Rule] = &[

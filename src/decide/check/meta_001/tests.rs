@@ -2,8 +2,9 @@ use super::causes::CauseRule;
 use super::facts::{Fact, Fact::*, Facts};
 use super::{causes, table};
 use crate::base::rules::Basis;
+use crate::decide::check::Verdict;
 use crate::decide::check::attribution::Attribution;
-use crate::decide::check::{CauseKind, Grounds, Verdict};
+use crate::message::{CauseKind, Grounds};
 
 /// The facts that the rules depend on, apart from the derived ones and [`SPECIAL`]. The first ten are the
 /// evidence against the peer.

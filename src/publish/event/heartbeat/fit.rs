@@ -1,6 +1,6 @@
 //! Truncates a heartbeat to fit the server's `max_payload`.
 
-use super::Heartbeat;
+use crate::message::Heartbeat;
 use crate::publish::event::truncate::{Fit, TruncatableField, bytes, shortened};
 
 /// Shortens a heartbeat to `limit` bytes. `headers` is the size of its headers in bytes.

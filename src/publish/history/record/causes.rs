@@ -7,7 +7,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Description, duration_ms};
-use crate::decide::check::{CauseKind, ProbableCause};
+use crate::decide::check::ProbableCause;
+use crate::message::CauseKind;
 
 /// The maximum number of causes kept for an ongoing outage. Beyond that, the shortest-lived cause is dropped.
 const CAUSES_MAX: usize = 4;

@@ -54,8 +54,7 @@ impl Fixture {
 }
 
 fn settings() -> Settings {
-    let monitor =
-        crate::publish::event::Monitor { name: "t".into(), version: "0".into(), instance: "i".into() };
+    let monitor = crate::message::Monitor { name: "t".into(), version: "0".into(), instance: "i".into() };
     Settings { rules: Default::default(), life: Default::default(), monitor, prefix: "metawatch".into() }
 }
 

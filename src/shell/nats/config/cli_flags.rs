@@ -7,7 +7,7 @@ use async_nats::ServerAddr;
 
 use super::{Auth, ConnectConfig, DEFAULT_INBOX, DEFAULT_SERVER, Env, SecretSource, Tls};
 use crate::decide::advice::shell_quoted;
-use crate::publish::event::PREFIX;
+use crate::message::PREFIX;
 
 /// Which context flags a `nats` command in our advice needs in order to reach the same servers as metawatch.
 #[derive(Clone, Debug, PartialEq, Eq)]

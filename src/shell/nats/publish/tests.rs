@@ -1,5 +1,5 @@
 use super::*;
-use crate::publish::event::AlertEvent;
+use crate::message::Event;
 use crate::shell::nats::fake_server;
 
 const FIRING: &str = include_str!("../../../../tests/data/events/v1/meta_001-firing-reported.json");
@@ -11,7 +11,7 @@ async fn slow_connection_applies_backpressure() {
     let generation = client.statistics().connects.load(Ordering::Relaxed);
     let (reports, mut reported) = mpsc::channel(16);
     let publisher = Publisher::start(AlertConnection::Shared(client), Clock::new(), "metawatch", reports);
-    let mut event: AlertEvent = serde_json::from_str(FIRING).expect("an event");
+    let mut event: Event = serde_json::from_str(FIRING).expect("an event");
     // Make the batch much larger than the socket buffers on both sides.
     event.summary = "x".repeat(100_000);
     let subject = "metawatch.alert.META_001.default.s3.firing".to_owned();

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use super::ReplyPolicy;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
-use crate::publish::event::Monitor;
+use crate::message::Monitor;
 use crate::shell::clock::Clock;
 
 /// The name of the service.

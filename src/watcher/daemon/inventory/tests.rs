@@ -21,6 +21,7 @@ use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
 use crate::decide::impact::{AssetReport, Availability, HealthResponse};
 use crate::decide::stop_gate::{self as gate, GateRequest, Safety, StopRequest, WatcherResponse};
+use crate::message::Monitor;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
 use crate::observe::view::ClusterView;
@@ -29,7 +30,6 @@ use crate::present::assessment::Assessment;
 use crate::present::asset_reports::ImpactList;
 use crate::present::report::open_alerts;
 use crate::present::stop_report::StopReport;
-use crate::publish::event::Monitor;
 
 /// A pipeline on a fake cluster, whose inventory refreshes complete immediately.
 struct Watcher {

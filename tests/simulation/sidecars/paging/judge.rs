@@ -26,8 +26,7 @@ use super::receivers::{Page, PageChange, QUIET, Receiver, Receivers};
 use super::servers::Servers;
 use crate::base::code;
 use crate::base::name::PeerId;
-use crate::decide::alert::State;
-use crate::decide::check::Severity;
+use crate::message::{Severity, State};
 
 const OPENS_WITHIN: i64 = 15_000;
 pub(super) const PAGE_CLOSES_WITHIN: i64 = 60_000;

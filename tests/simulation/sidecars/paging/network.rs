@@ -8,7 +8,7 @@ use super::faults::Fault;
 use super::leaves::LeafServer;
 use super::servers::Servers;
 use super::site::Site;
-use crate::publish::event::{AlertEvent, Heartbeat};
+use crate::message::{Event, Heartbeat};
 use crate::simulation::virtual_system::system::Process;
 use crate::watcher::election::{Audience, PeerMessage};
 
@@ -19,7 +19,7 @@ const DIALS_AFTER: i64 = 200;
 
 pub(super) enum Message {
     /// An alert event, both parsed and as JSON.
-    Event(Box<AlertEvent>, String),
+    Event(Box<Event>, String),
     Heartbeat(Box<Heartbeat>),
     Peer(Box<PeerMessage>),
     /// The subject and payload of a server's system event.

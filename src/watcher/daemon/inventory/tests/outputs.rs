@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
 use crate::decide::check::CHECKS;
 use crate::decide::open_alert::OpenAlert;
+use crate::message::State;
 use crate::observe::epoch::EpochData;
 use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, Status};

@@ -5,14 +5,14 @@ use schemars::generate::SchemaSettings;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
-use super::AlertEvent;
-use crate::decide::alert::Reason;
+use super::Event;
+use crate::message::Reason;
 
 /// The enums that may gain values. `State` and `Severity` may not, because a subscriber must understand them
 /// to act.
 const OPEN_LISTS: [&str; 5] = ["CauseKind", "DiagnosisKind", "Grounds", "Reason", "Unit"];
 
-impl AlertEvent {
+impl Event {
     /// Returns the JSON Schema of the event.
     pub fn schema() -> Schema {
         let generator = SchemaSettings::draft2020_12().into_generator();
@@ -26,10 +26,4 @@ impl AlertEvent {
         }
         schema
     }
-}
-
-/// Parses an unknown reason as the neutral `updated`. That is safe because `state` shows whether the alert is
-/// open.
-pub(super) fn any_reason<'de, D: Deserializer<'de>>(field: D) -> Result<Reason, D::Error> {
-    String::deserialize(field).map(|word| Reason::deserialize(Value::String(word)).unwrap_or(Reason::Updated))
 }

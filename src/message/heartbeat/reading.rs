@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use super::{ActiveIncident, Heartbeat, Status};
+use super::{ActiveAlert, Heartbeat, Status};
 use crate::base::code;
-use crate::decide::alert::State;
-use crate::decide::check::Severity;
-use crate::publish::event::EventGroup;
+use crate::message::{EventGroup, Severity, State};
 
 /// A system counts as unmonitored once its watcher has seen no meta group for this long. This leaves enough
 /// time for servers that are all starting at once.
@@ -61,7 +59,7 @@ impl Heartbeat {
     }
 
     /// Returns the listed incidents of a group.
-    pub(crate) fn incidents_in(&self, group: &EventGroup) -> impl Iterator<Item = &ActiveIncident> {
+    pub(crate) fn incidents_in(&self, group: &EventGroup) -> impl Iterator<Item = &ActiveAlert> {
         self.active.iter().filter(|it| it.group == group.name)
     }
 

@@ -18,7 +18,7 @@ fn changes(incidents: &mut Incidents, status: &str, active: &[(u64, &str)]) -> V
 }
 
 /// Returns forged events with various senders, `seq` values and epoch numbers.
-fn forgeries(state: State) -> impl Iterator<Item = AlertEvent> {
+fn forgeries(state: State) -> impl Iterator<Item = Event> {
     let of = move |sender: Watcher| {
         [(3, 5), (3, 1 << 20), (SEQ_MAX, 5), (SEQ_MAX, 1 << 20)]
             .map(|(seq, epoch)| sender.event(seq, state, epoch))
@@ -40,8 +40,8 @@ fn heartbeats_undo_forged_resolution() {
 #[test]
 fn heartbeats_correct_forged_update() {
     for forged in forgeries(State::Firing) {
-        let milder = AlertEvent { severity: Severity::Warning, ..forged.clone() };
-        let other = AlertEvent { check: "META_102".to_owned(), ..forged.clone() };
+        let milder = Event { severity: Severity::Warning, ..forged.clone() };
+        let other = Event { check: "META_102".to_owned(), ..forged.clone() };
         for (forged, corrections) in [(forged, 0), (milder, 1), (other, 1)] {
             let mut incidents = following();
             incidents.event(&forged, at(5));

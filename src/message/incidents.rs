@@ -26,11 +26,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::heartbeat::{ActiveIncident, Heartbeat, Status};
-use super::{AlertEvent, EventEpoch, LIST_MAX, SEQ_MAX};
+use super::{ActiveAlert, Heartbeat, Status};
+use super::{Event, EventEpoch, LIST_MAX, SEQ_MAX};
 use crate::base::code;
-use crate::decide::alert::State;
-use crate::decide::check::Severity;
+use crate::message::{Severity, State};
 pub(crate) use senders::SavedSystem;
 use senders::System;
 pub use silence::Quiet;
@@ -55,13 +54,13 @@ const SEQ_LEAD_MAX: u64 = 64;
 /// ```
 /// use std::time::Duration;
 ///
-/// use metawatch::event::AlertEvent;
+/// use metawatch::event::Event;
 /// use metawatch::event::incidents::{Novelty, Incidents};
 ///
 /// # fn main() -> Result<(), serde_json::Error> {
 /// # let payload = include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/events/v1/meta_001-firing-diagnosed.json"));
 /// let mut incidents = Incidents::default();
-/// let event: AlertEvent = serde_json::from_slice(payload)?;
+/// let event: Event = serde_json::from_slice(payload)?;
 /// let second = Duration::from_secs(1);
 /// assert!(matches!(incidents.event(&event, second), Novelty::News { before: None }));
 /// // Events are delivered at least once.
@@ -97,7 +96,7 @@ pub struct Incidents {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct KnownIncident {
-    incident: ActiveIncident,
+    incident: ActiveAlert,
     /// The seq of the last event received, 0 for none.
     heard: u64,
     system: Option<String>,
@@ -120,20 +119,20 @@ struct KnownIncident {
 impl KnownIncident {
     /// Whether `heartbeat` has arrived out of order: the same watcher has just reported this incident in a
     /// message that is at least as new.
-    fn is_newer_than(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
+    fn is_newer_than(&self, heartbeat: &Heartbeat, shown: &ActiveAlert, now: Duration) -> bool {
         self.by == heartbeat.monitor.instance
             && self.order >= MessageOrder::of(&heartbeat.epoch, &heartbeat.timestamp)
             && now.saturating_sub(self.at) <= REORDER_WINDOW
             && !self.is_far_ahead_of(shown)
     }
 
-    fn is_far_ahead_of(&self, shown: &ActiveIncident) -> bool {
+    fn is_far_ahead_of(&self, shown: &ActiveAlert) -> bool {
         self.incident.seq.saturating_sub(shown.seq) > SEQ_LEAD_MAX
     }
 
     /// Whether the heartbeat's entry `shown` has a different state or check than our record, or a higher
     /// severity.
-    fn differs_from(&self, shown: &ActiveIncident) -> bool {
+    fn differs_from(&self, shown: &ActiveAlert) -> bool {
         let own = &self.incident;
         shown.state != own.state || shown.severity > own.severity || shown.check != own.check
     }
@@ -141,7 +140,7 @@ impl KnownIncident {
     /// Returns the `seq` of the last event received for this incident. If the heartbeat's entry `shown` has a
     /// lower `seq`, the event may have been forged. The result is then `shown.seq - 1`, so that real events
     /// aren't discarded as duplicates.
-    fn last_received_seq(&self, shown: &ActiveIncident) -> u64 {
+    fn last_received_seq(&self, shown: &ActiveAlert) -> u64 {
         if self.heard > shown.seq { shown.seq.saturating_sub(1) } else { self.heard }
     }
 }
@@ -187,7 +186,7 @@ pub struct Learned {
 #[derive(Clone, Debug)]
 pub struct Missed {
     /// The incident as it is now.
-    pub incident: ActiveIncident,
+    pub incident: ActiveAlert,
     /// Its previous state; `None` if it was not known.
     pub before: Option<State>,
 }
@@ -247,7 +246,7 @@ impl Incidents {
         self.known.get(incident).map(|known| known.incident.state)
     }
 
-    pub(crate) fn get(&self, incident: &str) -> Option<&ActiveIncident> {
+    pub(crate) fn get(&self, incident: &str) -> Option<&ActiveAlert> {
         self.known.get(incident).map(|known| &known.incident)
     }
 
@@ -257,7 +256,7 @@ impl Incidents {
     }
 
     /// Returns what is known of an incident, if it belongs to this system.
-    pub(crate) fn of_system(&self, incident: &str, system: &Option<String>) -> Option<&ActiveIncident> {
+    pub(crate) fn of_system(&self, incident: &str, system: &Option<String>) -> Option<&ActiveAlert> {
         self.known.get(incident).filter(|known| known.system == *system).map(|known| &known.incident)
     }
 
@@ -265,7 +264,7 @@ impl Incidents {
     /// a missed resolution is unknown, and is returned as 0.
     pub(crate) fn gaps(&self, heartbeat: &Heartbeat) -> BTreeSet<(String, u64)> {
         let heard =
-            |incident: &ActiveIncident| self.known.get(&incident.incident).map_or(0, |known| known.heard);
+            |incident: &ActiveAlert| self.known.get(&incident.incident).map_or(0, |known| known.heard);
         let behind = heartbeat.active.iter().filter(|incident| incident.seq > heard(incident));
         let ended = self.known.iter().filter(|(_, known)| {
             known.system == heartbeat.system
@@ -279,7 +278,7 @@ impl Incidents {
     }
 
     /// Whether an event belongs to a resolved incident and does not reopen it.
-    pub(crate) fn is_past(&self, event: &AlertEvent) -> bool {
+    pub(crate) fn is_past(&self, event: &Event) -> bool {
         let over = self.known.get(&event.incident).filter(|known| known.incident.state == State::Resolved);
         over.is_some_and(|known| event.seq <= known.incident.seq || event.state == State::Resolved)
     }
@@ -298,7 +297,7 @@ impl Incidents {
 
     /// Whether we missed the start of this event's incident: the preceding event never arrived, and no
     /// earlier event or heartbeat showed the incident as open.
-    pub(crate) fn missed_start_of(&self, event: &AlertEvent) -> bool {
+    pub(crate) fn missed_start_of(&self, event: &Event) -> bool {
         let Some(KnownIncident { incident, heard, .. }) = self.known.get(&event.incident) else {
             return event.seq > 1;
         };
@@ -311,7 +310,7 @@ impl Incidents {
     }
 
     /// Handles a received event.
-    pub fn event(&mut self, event: &AlertEvent, now: Duration) -> Novelty {
+    pub fn event(&mut self, event: &Event, now: Duration) -> Novelty {
         if event.seq == 0 || event.seq > SEQ_MAX {
             return Novelty::Invalid;
         }
@@ -332,7 +331,7 @@ impl Incidents {
                 known.ended_as_part = event.state == State::Resolved;
             }
         }
-        let incident = ActiveIncident::reported_by(event);
+        let incident = ActiveAlert::reported_by(event);
         let (system, by) = (system.clone(), by.clone());
         self.store(KnownIncident {
             incident,
@@ -393,7 +392,7 @@ impl Incidents {
         if self.is_late(&heartbeat.system, instance, &heartbeat.timestamp, now) {
             reported.retain(|incident| incident.state == State::Resolved);
         }
-        let key = |incident: &ActiveIncident| (incident.incident.clone(), incident.state);
+        let key = |incident: &ActiveAlert| (incident.incident.clone(), incident.state);
         let keys = reported.iter().map(key).collect();
         let confirmed = self.systems.get_mut(&heartbeat.system).map(|system| system.confirm(instance, keys));
         let confirmed = confirmed.unwrap_or_default();
@@ -424,9 +423,9 @@ impl Incidents {
     }
 
     /// Returns the incidents that have opened, changed or resolved according to this heartbeat.
-    fn changes_in(&self, heartbeat: &Heartbeat, now: Duration) -> Vec<ActiveIncident> {
+    fn changes_in(&self, heartbeat: &Heartbeat, now: Duration) -> Vec<ActiveAlert> {
         let instance = &heartbeat.monitor.instance;
-        let is_changed = |incident: &&ActiveIncident| {
+        let is_changed = |incident: &&ActiveAlert| {
             let known = self.known.get(&incident.incident);
             (1..=SEQ_MAX).contains(&incident.seq) && known.is_none_or(|known| known.differs_from(incident))
         };
@@ -435,7 +434,7 @@ impl Incidents {
         if let Some(system) = self.systems.get(&heartbeat.system) {
             let is_ok = heartbeat.status == Status::Ok;
             let is_disproved = |known: &KnownIncident| {
-                let ActiveIncident { check, group, severity, .. } = &known.incident;
+                let ActiveAlert { check, group, severity, .. } = &known.incident;
                 let has_quorum = heartbeat
                     .groups
                     .iter()
@@ -456,9 +455,9 @@ impl Incidents {
                         || system.has_taken_over_from(instance, &known.by, known.at, now))
             };
             let over = self.known.values().filter(may_resolve).map(|known| known.incident.clone());
-            reported.extend(over.map(|incident| ActiveIncident { state: State::Resolved, ..incident }));
+            reported.extend(over.map(|incident| ActiveAlert { state: State::Resolved, ..incident }));
         }
-        let is_outdated = |shown: &ActiveIncident| {
+        let is_outdated = |shown: &ActiveAlert| {
             self.known.get(&shown.incident).is_some_and(|known| known.is_newer_than(heartbeat, shown, now))
         };
         reported.retain(|shown| !is_outdated(shown));
@@ -468,7 +467,7 @@ impl Incidents {
     /// Whether the heartbeat's entry `shown` should replace our record of the incident. The entry wins if it
     /// is at least as new. An entry with a lower `seq` wins if ours may be forged: it is far ahead or has
     /// gone unconfirmed for seconds, and did not come from another live watcher.
-    fn overrides_known(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
+    fn overrides_known(&self, heartbeat: &Heartbeat, shown: &ActiveAlert, now: Duration) -> bool {
         let Some(known) = self.known.get(&shown.incident) else { return true };
         let is_backed = known.by != heartbeat.monitor.instance
             && self.systems.get(&known.system).is_some_and(|system| system.is_sending(&known.by, now));
@@ -493,7 +492,7 @@ impl Incidents {
         }
     }
 
-    fn record_missed(&mut self, incident: ActiveIncident, heartbeat: &Heartbeat, now: Duration) -> Missed {
+    fn record_missed(&mut self, incident: ActiveAlert, heartbeat: &Heartbeat, now: Duration) -> Missed {
         let known = self.known.get(&incident.incident);
         let before = known.map(|known| known.incident.state);
         let heard = known.map_or(0, |known| known.last_received_seq(&incident));
@@ -548,8 +547,8 @@ impl Incidents {
 /// Whether the heartbeat lists all open incidents, and none has the same check, group and peer as `incident`.
 /// IDs aren't compared, because a merged incident is not listed itself but stays open as long as the incident
 /// that absorbed it.
-fn is_absent_from_complete_list(heartbeat: &Heartbeat, incident: &ActiveIncident) -> bool {
-    let is_same = |one: &ActiveIncident| {
+fn is_absent_from_complete_list(heartbeat: &Heartbeat, incident: &ActiveAlert) -> bool {
+    let is_same = |one: &ActiveAlert| {
         one.check == incident.check && one.group == incident.group && one.peer == incident.peer
     };
     heartbeat.active.len() as u64 == heartbeat.incidents && !heartbeat.active.iter().any(is_same)

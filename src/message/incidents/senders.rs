@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::delay::DeliveryDelay;
 use crate::base::rules::UNSHOWN_MAX;
-use crate::decide::alert::State;
-use crate::publish::event::EventGroup;
-use crate::publish::event::heartbeat::{BLIND_MAX, Heartbeat, Status};
+use crate::message::{BLIND_MAX, EventGroup, Heartbeat, State, Status};
 
 /// The maximum number of tracked watchers per system.
 const SENDERS_MAX: usize = 32;

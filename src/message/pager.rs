@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use super::{ActiveAlert, Heartbeat};
 use crate::base::code;
-use crate::decide::alert::State;
-use crate::decide::check::Severity;
-use crate::publish::event::heartbeat::{BLIND_MAX, Status};
-use crate::publish::event::incidents::SYSTEMS_MAX;
+use crate::message::incidents::SYSTEMS_MAX;
+use crate::message::{BLIND_MAX, Severity, State, Status};
 
 /// How long `Pager::default()` waits for the first heartbeat. Existing programs rely on this value.
 const DEFAULT_STARTUP_GRACE: Duration = Duration::from_secs(10);

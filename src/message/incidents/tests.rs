@@ -24,13 +24,13 @@ impl Watcher {
             .to_string()
     }
 
-    fn event(self, seq: u64, state: State, second: u64) -> AlertEvent {
-        let kept = include_str!("../../../../tests/data/events/v1/meta_001-firing-observed.json");
-        let mut event: AlertEvent = serde_json::from_str(kept).expect("an event");
+    fn event(self, seq: u64, state: State, second: u64) -> Event {
+        let kept = include_str!("../../../tests/data/events/v1/meta_001-firing-observed.json");
+        let mut event: Event = serde_json::from_str(kept).expect("an event");
         event.epoch.id = format!("{}-{second}", self.1);
         event.monitor.instance = self.1.to_owned();
         let system = self.0.map(str::to_owned);
-        AlertEvent { seq, state, incident: "i".to_owned(), timestamp: self.time(second), system, ..event }
+        Event { seq, state, incident: "i".to_owned(), timestamp: self.time(second), system, ..event }
     }
 
     fn heartbeat(self, status: &str, active: &[(u64, &str)], second: u64) -> Heartbeat {
@@ -141,7 +141,7 @@ fn missed_event_recovered_from_heartbeats() {
 #[test]
 fn heartbeats_reveal_missed_escalation() {
     let mut incidents = Incidents::default();
-    let warning = AlertEvent { severity: Severity::Warning, ..A.event(1, State::Firing, 1) };
+    let warning = Event { severity: Severity::Warning, ..A.event(1, State::Firing, 1) };
     incidents.event(&warning, at(1));
     let critical: [(u64, &str); 1] = [(2, "firing")];
     assert_eq!(
@@ -326,7 +326,7 @@ fn tracked_incidents_and_systems_are_bounded() {
     let mut incidents = Incidents::default();
     for number in 0..2 * KNOWN_MAX as u64 {
         let state = if number == 0 { State::Firing } else { State::Resolved };
-        let event = AlertEvent { incident: format!("i{number}"), ..A.event(1, state, 1) };
+        let event = Event { incident: format!("i{number}"), ..A.event(1, state, 1) };
         incidents.event(&event, at(number));
     }
     assert_eq!(incidents.known.len(), KNOWN_MAX);
@@ -350,7 +350,7 @@ fn watcher_that_merged_two_incidents_resolves_both() {
     // Two watchers opened separate incidents for one fault, and A later merged them.
     incidents.event(&OTHER.event(1, State::Firing, 1), at(1));
     let merged = vec!["i".to_owned()];
-    let own = AlertEvent { incident: "own".to_owned(), merged, ..A.event(2, State::Firing, 2) };
+    let own = Event { incident: "own".to_owned(), merged, ..A.event(2, State::Firing, 2) };
     incidents.event(&own, at(2));
     assert!(receive(&mut incidents, A, "ok", &[], 3).is_empty());
     assert_eq!(receive(&mut incidents, A, "ok", &[], 4).len(), 2);
@@ -362,7 +362,7 @@ fn merged_incident_resolves_with_parent() {
     incidents.event(&B.event(1, State::Firing, 1), at(1));
     let own = |seq, state, second| {
         let merged = vec!["i".to_owned()];
-        AlertEvent { incident: "another".to_owned(), merged, ..A.event(seq, state, second) }
+        Event { incident: "another".to_owned(), merged, ..A.event(seq, state, second) }
     };
     incidents.event(&own(2, State::Firing, 2), at(2));
     for second in [3, 4] {
