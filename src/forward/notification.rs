@@ -14,11 +14,9 @@ use super::silence_cause::SilenceCause;
 use crate::base::code;
 use crate::base::name::{printable, shortened};
 use crate::base::stamp::{Stamp, human_duration, parse_wall_ns};
-use crate::decide::alert::{Reason, State};
-use crate::decide::check::{self, CauseKind, Severity};
-use crate::publish::event::heartbeat::{ActiveIncident, EntryDetails, ListDetails};
+use crate::decide::check;
+use crate::message::{ActiveAlert, CauseKind, Event, Heartbeat, Reason, Severity, State};
 use crate::publish::event::summary_parts::{HEADLINE_MAX, SummaryParts, clipped};
-use crate::publish::event::{AlertEvent, Details, Heartbeat};
 use crate::publish::system::looks_generated;
 
 const TEXT_MAX: usize = 8 << 10;
@@ -83,7 +81,7 @@ struct IncidentDocument<'a> {
     timestamp: &'a str,
     summary: &'a str,
     #[serde(flatten)]
-    incident: &'a ActiveIncident,
+    incident: &'a ActiveAlert,
     #[serde(skip_serializing_if = "Option::is_none")]
     quorum_incident: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -138,7 +136,7 @@ impl Notification {
     }
 
     /// Creates the notification for an event. A webhook gets the event unchanged.
-    pub(super) fn of_event(event: &AlertEvent, raw: &str, now: Stamp) -> Self {
+    pub(super) fn of_event(event: &Event, raw: &str, now: Stamp) -> Self {
         let peer = event.peer.as_ref().map(|peer| peer.name.as_deref().unwrap_or(&peer.id));
         let system = event.system.clone();
         let mut annotations = annotations(raw, &event.title, &event.incident);
@@ -152,10 +150,9 @@ impl Notification {
         if !advice.is_empty() {
             annotations.insert("description".into(), shortened(&advice.join("\n"), TEXT_MAX));
         }
-        let details = Details::of_payload(raw.as_bytes());
         let identity =
             AlertIdentity::new(&event.check, event.severity, &event.group.name, peer, system.as_deref())
-                .folded_into(details.quorum_incident.as_deref())
+                .folded_into(event.quorum_incident.as_deref())
                 .after_flaps(event.flaps);
         Self {
             seq: event.seq,
@@ -163,7 +160,7 @@ impl Notification {
             has_gap: false,
             written_ns: now.wall_ns(),
             has_own_key: false,
-            is_catch_up: details.recovered_at.is_some(),
+            is_catch_up: event.recovered_at.is_some(),
             is_reminder: event.reason == Reason::Reminder,
             is_known_down: event
                 .cause
@@ -183,12 +180,7 @@ impl Notification {
 
     /// Creates the notification for an incident known only from heartbeats: it is older than this process, or
     /// its event was missed.
-    pub(super) fn of_incident(
-        incident: &ActiveIncident,
-        heartbeat: &Heartbeat,
-        details: &ListDetails,
-        now: Stamp,
-    ) -> Self {
+    pub(super) fn of_incident(incident: &ActiveAlert, heartbeat: &Heartbeat, now: Stamp) -> Self {
         let system = heartbeat.system.clone();
         // An open incident uses the ID of its last event, so that receivers can deduplicate it if another
         // forwarder posted that event.
@@ -212,15 +204,15 @@ impl Notification {
             ..SummaryParts::default()
         }
         .line();
-        let listed = details.entries.get(&incident.incident).filter(|_| incident.state != State::Resolved);
+        let listed = Some(incident).filter(|_| incident.state != State::Resolved);
         let summary = listed.and_then(|listed| listed.summary.clone()).unwrap_or(summary);
-        let quorum_incident = lost_quorum(incident, heartbeat, details);
+        let quorum_incident = lost_quorum(incident, heartbeat);
         let document = IncidentDocument {
             kind: INCIDENT_TYPE,
             id: &id,
             timestamp: &heartbeat.timestamp,
             summary: &summary,
-            incident,
+            incident: &incident.without_page(),
             quorum_incident,
             system: system.as_deref(),
         };
@@ -236,8 +228,8 @@ impl Notification {
 
     /// Creates the resolution of an incident whose system has sent no heartbeat for `--keep`. `name` is the
     /// system's display name.
-    pub(super) fn of_expired(known: &ActiveIncident, open: &OpenIncident, name: &str, now: Stamp) -> Self {
-        let ActiveIncident { incident, seq, check, group, .. } = known;
+    pub(super) fn of_expired(known: &ActiveAlert, open: &OpenIncident, name: &str, now: Stamp) -> Self {
+        let ActiveAlert { incident, seq, check, group, .. } = known;
         let about = open.identity.peer.clone().unwrap_or_else(|| format!("group {group}"));
         let headline = format!("recovery not confirmed. Monitoring is down, so {check} expired for {about}");
         let id = format!("{incident}.{seq}.resolved");
@@ -251,7 +243,7 @@ impl Notification {
                 ..SummaryParts::default()
             }
             .line(),
-            incident: &ActiveIncident { state: State::Resolved, ..known.clone() },
+            incident: &ActiveAlert { state: State::Resolved, ..known.clone() },
             quorum_incident: open.identity.quorum_incident.as_deref(),
             system: open.system.as_deref(),
         };
@@ -402,19 +394,13 @@ fn with_field(body: &Arc<str>, name: &str, value: &str) -> Arc<str> {
 
 /// If an alert in the heartbeat is only a symptom of a lost quorum, returns the incident ID of that lost
 /// quorum.
-pub(super) fn lost_quorum<'a>(
-    incident: &ActiveIncident,
-    heartbeat: &'a Heartbeat,
-    details: &'a ListDetails,
-) -> Option<&'a str> {
-    if let Some(entry) =
-        details.entries.get(&incident.incident).filter(|entry| **entry != EntryDetails::default())
-    {
-        return entry.quorum_incident.as_deref();
+pub(super) fn lost_quorum<'a>(incident: &'a ActiveAlert, heartbeat: &'a Heartbeat) -> Option<&'a str> {
+    if incident.summary.is_some() || incident.quorum_incident.is_some() || incident.flaps.is_some() {
+        return incident.quorum_incident.as_deref();
     }
-    // Watchers before 0.4.0 send no `quorum_incident`, so every offline peer counts as part of its group's
-    // lost quorum.
-    let is_it = |other: &&ActiveIncident| {
+    // A heartbeat has none of those fields for a warning, for a resolved alert, or if it was truncated. Every
+    // such offline peer counts as part of its group's lost quorum.
+    let is_it = |other: &&ActiveAlert| {
         other.check == code::META_006 && other.group == incident.group && other.state == State::Firing
     };
     let quorum = heartbeat.active.iter().find(is_it).filter(|_| incident.check == code::META_001);

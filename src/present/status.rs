@@ -19,13 +19,10 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::base::rejection::Rejection;
-use crate::decide::advice::Advice;
-use crate::decide::check::{Cause, CauseKind, Grounds, Verdict};
-use crate::decide::diagnosis::Diagnosis;
+use crate::decide::check::Verdict;
+use crate::message::{ActiveAlert, Advice, Cause, CauseKind, Diagnosis, Evidence, Grounds, Monitor};
 use crate::present::assets::AssetOverview;
 use crate::present::report::Status;
-use crate::publish::event::heartbeat::ActiveIncident;
-use crate::publish::event::{Evidence, Monitor};
 use crate::publish::history::HistoryReply;
 
 pub use super::assessment::Counts;
@@ -209,7 +206,7 @@ impl PeerStatus {
 pub struct IncidentStatus {
     /// The incident's identity, state and severity, as in its events.
     #[serde(flatten)]
-    pub incident: ActiveIncident,
+    pub incident: ActiveAlert,
     /// The title of the check.
     pub title: String,
     /// The current summary: `s3 is offline (crashed)`.

@@ -14,7 +14,8 @@ use super::status::numbers::Numbers;
 use super::status::{SystemStatus, WatcherStatus, metrics};
 use crate::base::rejection::Rejection;
 use crate::decide::alert::AlertTable;
-use crate::decide::check::{self, Severity};
+use crate::decide::check;
+use crate::message::Severity;
 
 /// The data behind the status page, `/status.json`, `/events` and `/metrics`.
 #[derive(Debug, Default)]

@@ -20,12 +20,10 @@ use tracing::Span;
 
 use crate::base::name::Name;
 use crate::base::rejection::Rejection;
-use crate::decide::alert::{Reason, State};
-use crate::decide::check::Severity;
 use crate::decide::impact::InventoryOptions;
+use crate::message::{Event, Reason, Severity, State};
 use crate::observe::epoch::Plan;
 use crate::pipeline::Settings;
-use crate::publish::event::AlertEvent;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::publish::system::SystemId;
 use crate::shell::clock::Clock;
@@ -429,7 +427,7 @@ impl Driver {
             }
             Effect::SubscribeToAllPeers(all) => self.peers.receive_all(all),
             Effect::Deliver(order) => {
-                let failed = self.publisher.order_with(order, self.daemon.list_details());
+                let failed = self.publisher.order(order);
                 self.pending_inputs.extend(failed.map(Wake::Delivery));
             }
             Effect::Ask(follow_up) => self.follow_ups.ask(follow_up),
@@ -565,8 +563,8 @@ pub(super) fn log(line: &Line) {
 
 /// Logs an alert event. An event that only adds a diagnosis is logged at debug level, because its incident
 /// has already been logged.
-fn announce(event: &AlertEvent) {
-    let AlertEvent { summary, check, incident, seq, .. } = event;
+fn announce(event: &Event) {
+    let Event { summary, check, incident, seq, .. } = event;
     match (event.state, event.severity) {
         _ if event.reason == Reason::Diagnosed => tracing::debug!(check, incident, seq, "{summary}"),
         (State::Resolved, _) => tracing::info!(check, incident, seq, "{summary}"),

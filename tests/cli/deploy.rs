@@ -5,9 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use metawatch::shell::demo::binary::nats_server;
 use regex::Regex;
 
+use crate::cluster::binary::nats_server;
 use crate::cluster::tested_version;
 use crate::support::{print_line, skipped};
 
@@ -219,8 +219,8 @@ fn kubernetes_guide_blocks_are_safe_to_paste() {
 fn alertmanager_routes_to_right_receiver() {
     let rules = shipped("metawatch.rules.yml");
     let of_rules = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-    let checks = metawatch::check::CHECKS.iter();
-    let ours = of_rules.chain(checks.map(|check| check.code)).chain(["MetawatchQuiet"]);
+    let checks = super::check_codes();
+    let ours = of_rules.chain(checks.iter().map(String::as_str)).chain(["MetawatchQuiet"]);
     let others = [
         ("META_104", "warning", "notice"),
         ("META_107", "warning", "notice"),
@@ -328,7 +328,14 @@ fn kubernetes_files_require_system_name() {
     let name = |file: &str| variable.captures(&shipped(file)).unwrap()[1].to_owned();
     assert_eq!(name("kubernetes/nats-values.yaml"), "");
     let placeholder = name("kubernetes/deployment.yaml");
-    assert!(metawatch::system::SystemId::parse(&placeholder).is_err(), "{placeholder}");
+    let server = crate::fixtures::http::free_address().to_string();
+    super::check(
+        &["doctor", "--server", &server, "--system", &placeholder],
+        "",
+        1,
+        &[],
+        &["invalid value", "--system"],
+    );
 }
 
 /// `--listen-host` would serve the status page, which names every account's streams, to all pods.

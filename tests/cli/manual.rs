@@ -85,7 +85,8 @@ fn cited_explain_topics_exist() {
 
 #[test]
 fn explain_prints_runbook_for_check_or_single_cause() {
-    let codes: Vec<&str> = metawatch::check::CHECKS.iter().map(|check| check.code).collect();
+    let codes = super::check_codes();
+    let codes: Vec<&str> = codes.iter().map(String::as_str).collect();
     check(&["explain"], "", 0, &codes, &[]);
     let listed =
         check(&["explain", "meta_001"], "", 0, &["META_001: a peer is offline", "\nCauses\n"], &[]).out;

@@ -7,13 +7,13 @@ use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 
-use crate::decide::check::Severity;
-use crate::publish::event::{AlertEvent, Outgoing};
+use crate::message::{Event, Severity};
+use crate::publish::event::Outgoing;
 use crate::support::schema::Schema;
 use crate::support::{files, golden, path, updating};
 
 static SCHEMA: LazyLock<Schema> =
-    LazyLock::new(|| Schema::new(&serde_json::to_string(&AlertEvent::schema()).expect("a schema")));
+    LazyLock::new(|| Schema::new(&serde_json::to_string(&Event::schema()).expect("a schema")));
 
 /// The schema of an early release, whose subscribers reject an event with an unknown enum value.
 static RELEASED: LazyLock<Schema> =
@@ -35,7 +35,7 @@ pub(crate) fn check_events<'a>(events: impl IntoIterator<Item = &'a Outgoing>) {
 #[track_caller]
 pub(crate) fn check_event(outgoing: &Outgoing) {
     let event = &outgoing.event;
-    let json = serde_json::to_string(&outgoing.document()).expect("an event");
+    let json = serde_json::to_string(&outgoing.event).expect("an event");
     let value: Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!(SCHEMA.violation(&value).or_else(|| RELEASED.violation(&value)), None, "{json}");
     assert!(json.len() < 4_096, "{} bytes: {json}", json.len());
@@ -44,7 +44,7 @@ pub(crate) fn check_event(outgoing: &Outgoing) {
     check_subject(&outgoing.subject);
     check_headers(outgoing);
     check_copy(outgoing);
-    let back: AlertEvent = serde_json::from_str(&json).expect("an event");
+    let back: Event = serde_json::from_str(&json).expect("an event");
     assert_eq!(&back, event);
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn check_subject(subject: &str) {
 fn check_headers(outgoing: &Outgoing) {
     for (name, value) in &outgoing.headers {
         assert!(!value.is_empty() && !value.chars().any(char::is_control), "{name}: {value:?}");
-        assert!(value.len() < 1_024 || *name == "Metawatch-Details", "{name}: {value:?}");
+        assert!(value.len() < 1_024, "{name}: {value:?}");
     }
     let names: Vec<&str> = outgoing.headers.iter().map(|(name, _)| *name).collect();
     for needed in ["Nats-Msg-Id", "ce-id", "ce-type", "ce-source", "ce-specversion", "Metawatch-Summary"] {
@@ -92,7 +92,7 @@ fn check_headers(outgoing: &Outgoing) {
 
 #[test]
 fn event_schema_matches_golden() {
-    let schema = serde_json::to_string_pretty(&AlertEvent::schema()).expect("a schema");
+    let schema = serde_json::to_string_pretty(&Event::schema()).expect("a schema");
     golden(&path("schema/alert-event.v1.json"), &(schema + "\n"));
 }
 
@@ -111,7 +111,7 @@ fn released_schema_rejects_invalid_events() {
 fn v1_events_round_trip() {
     for file in files("events/v1", ".json") {
         let text = std::fs::read_to_string(&file).expect("an event");
-        let event: AlertEvent =
+        let event: Event =
             serde_json::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         let before: Value = serde_json::from_str(&text).expect("JSON");
         let after = serde_json::to_value(&event).expect("an event");

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use metawatch::event::heartbeat::Status;
+use metawatch::subscriber::Status;
 use serde_json::Value;
 
 use crate::cluster::LONG;
@@ -20,9 +20,9 @@ use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::fixtures::commands::eventually;
 use crate::fixtures::http::free_address;
-use crate::fixtures::http::send_raw;
 use crate::fixtures::three;
 use crate::samples::Samples;
+use crate::support::raw_http::send_raw;
 
 /// Returns the path of a file in `examples/deploy`.
 fn deployed(file: &str) -> PathBuf {

@@ -10,13 +10,14 @@ use serde_json::{Value, json};
 
 use crate::base::rules::{Basis, Rules};
 use crate::base::stamp::Stamp;
-use crate::decide::alert::{AlertRules, State};
-use crate::decide::check::{CHECKS, Severity};
+use crate::decide::alert::AlertRules;
+use crate::decide::check::CHECKS;
 use crate::decide::diagnosis::{Question, Replies};
+use crate::message::{Event, Severity, State};
 use crate::observe::epoch::{Epoch, EpochData, EpochInput};
 use crate::observe::view::HistoryTimes;
 use crate::pipeline::{FollowUp, Pipeline, Step};
-use crate::publish::event::{AlertEvent, Outgoing};
+use crate::publish::event::Outgoing;
 use crate::simulation::model::announcement;
 use crate::support::{about, pipeline_with};
 use script::EpochFault;
@@ -27,7 +28,7 @@ pub(crate) const BEGIN_NS: i64 = 1_795_380_222_000_000_000;
 const ELAPSED: Duration = Duration::from_millis(5);
 
 /// Formats an event in scenario notation, such as `META_001 s3 firing observed (crashed)`.
-pub(crate) fn describe_event(event: &AlertEvent) -> String {
+pub(crate) fn describe_event(event: &Event) -> String {
     let reason = serde_json::to_value(event.reason).expect("a reason");
     let reason = reason.as_str().unwrap_or_default().to_owned();
     let mut words = format!("{} {} {} {reason}", event.check, about(event), event.state.as_str());
@@ -55,8 +56,7 @@ fn written(file: &Path, outgoing: &Outgoing) -> String {
     if !name.starts_with("rule_") {
         return words;
     }
-    let document = serde_json::to_value(outgoing.document()).expect("JSON");
-    let Some(rule) = document["rule"].as_str() else { return words };
+    let Some(rule) = &outgoing.event.rule else { return words };
     let witnesses = outgoing.event.evidence.as_ref().map(|evidence| evidence.witnesses.join(" "));
     format!("{words} by {rule} [{}]", witnesses.unwrap_or_default())
 }

@@ -9,11 +9,10 @@ use super::json;
 use super::style::{Style, Tone};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
+use crate::message::incidents::OtherSender;
+use crate::message::{ActiveAlert, Event, Heartbeat, State, Status};
 use crate::present::text::line::{Line, Span};
-use crate::publish::event::heartbeat::{ActiveIncident, ListDetails, Status};
-use crate::publish::event::incidents::OtherSender;
-use crate::publish::event::{AlertEvent, Extended, Heartbeat, Outgoing};
+use crate::publish::event::Outgoing;
 
 /// An event as printed by `replay` and `listen`.
 #[derive(Serialize)]
@@ -29,15 +28,15 @@ pub fn as_json(outgoing: &Outgoing) -> Result<String, serde_json::Error> {
     let line = EventLine {
         at: &outgoing.event.timestamp,
         subject: &outgoing.subject,
-        headers: outgoing.sent_headers().collect(),
-        event: outgoing.document(),
+        headers: outgoing.header_pairs().collect(),
+        event: &outgoing.event,
     };
     json::document(&line, false)
 }
 
 /// Returns a received event as one line of JSON. It is passed on unchanged, including fields that this
 /// version does not know.
-pub fn heard_as_json(subject: &str, raw: &[u8], event: &AlertEvent) -> Result<String, serde_json::Error> {
+pub fn heard_as_json(subject: &str, raw: &[u8], event: &Event) -> Result<String, serde_json::Error> {
     let headers = event.headers(subject);
     let raw: Option<serde_json::Value> = serde_json::from_slice(raw).ok();
     let line = EventLine {
@@ -78,26 +77,15 @@ pub fn watched_by(heartbeat: &Heartbeat) -> String {
 
 /// Returns an event as a line:
 /// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  s3 is offline …`
-pub fn as_text(event: &AlertEvent, style: Style) -> String {
+pub fn as_text(event: &Event, style: Style) -> String {
     let status = super::Status::of_event(event.reason, event.state, event.severity);
-    incident_as_text(&event.timestamp, &ActiveIncident::reported_by(event), &event.summary, status, style)
+    incident_as_text(&event.timestamp, &ActiveAlert::reported_by(event), &event.summary, status, style)
 }
 
 /// Formats an incident whose event was missed, and that is known only from a heartbeat:
 /// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  since …`
-pub fn missed_as_text(at: &str, incident: &ActiveIncident, style: Style) -> String {
-    missed_with_details_as_text(at, incident, &ListDetails::default(), style)
-}
-
-/// Like [`missed_as_text`], but begins with the alert's summary if the heartbeat has one.
-pub(crate) fn missed_with_details_as_text(
-    at: &str,
-    incident: &ActiveIncident,
-    details: &ListDetails,
-    style: Style,
-) -> String {
-    let summary = details.entries.get(&incident.incident).and_then(|entry| entry.summary.as_deref());
-    let news = match (incident.state, summary) {
+pub fn missed_as_text(at: &str, incident: &ActiveAlert, style: Style) -> String {
+    let news = match (incident.state, &incident.summary) {
         (State::Resolved, _) => "resolved".to_owned(),
         (State::Suspected | State::Firing, None) => format!("since {}", incident.since),
         (State::Suspected | State::Firing, Some(summary)) => {
@@ -110,23 +98,7 @@ pub(crate) fn missed_with_details_as_text(
 }
 
 /// Formats an incident that is known only from a heartbeat as one line of JSON.
-pub fn missed_as_json(
-    at: &str,
-    subject: &str,
-    incident: &ActiveIncident,
-) -> Result<String, serde_json::Error> {
-    missed_with_details_as_json(at, subject, incident, &ListDetails::default())
-}
-
-/// Like [`missed_as_json`], but keeps the optional fields that the alert has in the heartbeat.
-pub(crate) fn missed_with_details_as_json(
-    at: &str,
-    subject: &str,
-    incident: &ActiveIncident,
-    details: &ListDetails,
-) -> Result<String, serde_json::Error> {
-    let extra_fields = details.entries.get(&incident.incident).cloned().unwrap_or_default();
-    let incident = Extended { base: incident, extra_fields };
+pub fn missed_as_json(at: &str, subject: &str, incident: &ActiveAlert) -> Result<String, serde_json::Error> {
     json::document(&serde_json::json!({ "at": at, "subject": subject, "incident": incident }), false)
 }
 
@@ -193,7 +165,7 @@ pub fn other_sender(other_sender: &OtherSender) -> String {
 
 fn incident_as_text(
     at: &str,
-    incident: &ActiveIncident,
+    incident: &ActiveAlert,
     description: &str,
     status: super::Status,
     style: Style,

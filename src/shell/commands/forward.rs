@@ -60,7 +60,7 @@ pub(crate) struct ForwardArgs {
     pub(super) test: bool,
     /// Subject prefix for alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
-    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     #[arg(hide_short_help = true)]
     prefix: String,
     /// Send to this Slack incoming webhook; env://NAME and file://PATH keep the URL secret; may be repeated

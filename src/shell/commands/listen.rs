@@ -6,9 +6,8 @@ use clap::{Args, ValueEnum};
 use tokio::sync::Notify;
 
 use super::runtime::{block_on, stop_signal};
-use crate::decide::alert::State;
+use crate::message::State;
 use crate::present::report::{json, lines};
-use crate::publish::event::heartbeat::ListDetails;
 use crate::shell::cli::{LineFormat, values};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
@@ -43,7 +42,7 @@ pub(crate) struct ListenArgs {
     within: Option<Duration>,
     /// Subject prefix for alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
-    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     #[arg(hide_short_help = true)]
     prefix: String,
 }
@@ -85,12 +84,12 @@ pub(super) fn run(
         }
     };
     let mut write_error = None;
-    let mut on_event = |reported: ListenEvent<'_>, details: &ListDetails| {
+    let mut on_event = |reported: ListenEvent<'_>| {
         let is_informational = matches!(reported, ListenEvent::Begun { .. } | ListenEvent::First(_));
         if is_informational && quiet {
             return;
         }
-        if let Err(failure) = print(reported, details, args, out) {
+        if let Err(failure) = print(reported, args, out) {
             write_error = Some(failure);
         }
         if write_error.is_some() || out.is_closed() {
@@ -99,7 +98,7 @@ pub(super) fn run(
     };
     let count = if args.once { Some(1) } else { args.count };
     let options = ListenOptions { count, state: args.state.map(Into::into), within: args.within };
-    let end = block_on(listen::listen_with_details(config, &args.prefix, options, shutdown, &mut on_event))?;
+    let end = block_on(listen::listen(config, &args.prefix, options, shutdown, &mut on_event))?;
     if let Some(failure) = write_error {
         return Err(failure);
     }
@@ -112,22 +111,17 @@ pub(super) fn run(
     Ok(too_few_alerts.into())
 }
 
-fn print(
-    reported: ListenEvent<'_>,
-    details: &ListDetails,
-    args: &ListenArgs,
-    out: &mut Out,
-) -> Result<(), Failure> {
+fn print(reported: ListenEvent<'_>, args: &ListenArgs, out: &mut Out) -> Result<(), Failure> {
     let text = match (reported, args.format) {
         (ListenEvent::Alert { subject, raw, event }, LineFormat::Json) => {
             lines::heard_as_json(subject, raw, &event)?
         }
         (ListenEvent::Alert { event, .. }, LineFormat::Text) => lines::as_text(&event, out.style()),
         (ListenEvent::Missed { at, subject, incident }, LineFormat::Json) => {
-            lines::missed_with_details_as_json(at, subject, incident, details)?
+            lines::missed_as_json(at, subject, incident)?
         }
         (ListenEvent::Missed { at, incident, .. }, LineFormat::Text) => {
-            lines::missed_with_details_as_text(at, incident, details, out.style())
+            lines::missed_as_text(at, incident, out.style())
         }
         (ListenEvent::Begun { subject, server }, _) => {
             report::note(&format!("listening on {subject} at {server}"));
@@ -139,9 +133,7 @@ fn print(
             return Ok(());
         }
         (ListenEvent::Heartbeat(_), _) if !args.heartbeats => return Ok(()),
-        (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => {
-            json::document(&details.document(&heartbeat)?, false)?
-        }
+        (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => json::document(&heartbeat, false)?,
         (ListenEvent::Heartbeat(heartbeat), LineFormat::Text) => {
             lines::heartbeat_as_text(&heartbeat, out.style())
         }

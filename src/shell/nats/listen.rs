@@ -11,10 +11,8 @@ use super::ask_watcher::{NoResponse, query_watcher};
 use super::service::history::request;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
-use crate::decide::alert::State;
-use crate::publish::event::heartbeat::{ActiveIncident, ListDetails};
-use crate::publish::event::incidents::{Incidents, Missed, Novelty, OtherSender, Quiet};
-use crate::publish::event::{AlertEvent, Heartbeat};
+use crate::message::incidents::{Incidents, Missed, Novelty, OtherSender, Quiet};
+use crate::message::{ActiveAlert, Event, Heartbeat, State};
 use crate::publish::history::{HistoryQuery, HistoryReply, IncidentRecord};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
@@ -54,7 +52,7 @@ pub enum ListenEvent<'a> {
         /// The subject that the event was published on.
         subject: &'a str,
         /// The decoded event.
-        event: Box<AlertEvent>,
+        event: Box<Event>,
         /// The unchanged payload.
         raw: &'a [u8],
     },
@@ -67,7 +65,7 @@ pub enum ListenEvent<'a> {
         /// The subject of the heartbeat.
         subject: &'a str,
         /// The incident in its current state.
-        incident: &'a ActiveIncident,
+        incident: &'a ActiveAlert,
     },
     /// A message that is neither a valid event nor a valid heartbeat.
     Unreadable {
@@ -125,18 +123,6 @@ pub async fn listen(
     shutdown: impl Future<Output = ()>,
     emit: &mut dyn FnMut(ListenEvent<'_>),
 ) -> Result<ListenEnd, Failure> {
-    listen_with_details(config, prefix, options, shutdown, &mut |reported, _| emit(reported)).await
-}
-
-/// Like [`listen`], but the callback also receives the heartbeat's JSON fields that the public `Heartbeat`
-/// type lacks.
-pub(crate) async fn listen_with_details(
-    config: &ConnectConfig,
-    prefix: &str,
-    options: ListenOptions,
-    shutdown: impl Future<Output = ()>,
-    report: &mut dyn FnMut(ListenEvent<'_>, &ListDetails),
-) -> Result<ListenEnd, Failure> {
     tokio::pin!(shutdown);
     let clock = Clock::new();
     let link = connect_subscriber(config, Retry::Once, prefix, |_| {}).await?;
@@ -153,12 +139,10 @@ pub(crate) async fn listen_with_details(
         alerts_reported: 0,
         reported_first: false,
     };
-    let none = ListDetails::default();
-    report(ListenEvent::Begun { subject: &alerts_on, server: &client.server_info().server_name }, &none);
+    emit(ListenEvent::Begun { subject: &alerts_on, server: &client.server_info().server_name });
     let over = options.within.map(|within| clock.instant(clock.now().plus(within)));
     while !listener.is_enough() {
         let quiet_at = listener.quiet_at().map(|at| clock.instant(at));
-        let emit = &mut |reported: ListenEvent<'_>| report(reported, &none);
         tokio::select! {
             biased;
             () = &mut shutdown => return Ok(ListenEnd::Stopped),
@@ -166,8 +150,7 @@ pub(crate) async fn listen_with_details(
             Some(message) = alerts.next() => listener.alert(&message, clock.now(), emit),
             Some(message) = heartbeats.next() => {
                 let now = clock.now();
-                let (reported, details) = (heartbeat(&message), ListDetails::of_payload(&message.payload));
-                let emit = &mut |reported: ListenEvent<'_>| report(reported, &details);
+                let reported = heartbeat(&message);
                 if let ListenEvent::Heartbeat(heartbeat) = &reported {
                     let missed = listener.heartbeat(heartbeat, now, emit);
                     let records = if missed.is_empty() { Vec::new() } else { fetch(&mut history, prefix).await };
@@ -258,7 +241,7 @@ impl Listener {
         heartbeat: &Heartbeat,
         now: Stamp,
         emit: &mut dyn FnMut(ListenEvent<'_>),
-    ) -> Vec<ActiveIncident> {
+    ) -> Vec<ActiveAlert> {
         self.heartbeats_denied = false;
         if !std::mem::replace(&mut self.reported_first, true) {
             emit(ListenEvent::First(heartbeat));
@@ -288,7 +271,7 @@ impl Listener {
     /// there.
     fn report_from_history(
         &mut self,
-        incident: &ActiveIncident,
+        incident: &ActiveAlert,
         records: &[IncidentRecord],
         prefix: &str,
         now: Stamp,
@@ -297,8 +280,8 @@ impl Listener {
         let record = records.iter().find(|record| record.incident == incident.incident);
         let Some((_, raw)) = record.and_then(|record| record.events.last_key_value()) else { return false };
         let raw = raw.get().as_bytes();
-        let is_it = |event: &AlertEvent| event.state == incident.state && event.seq >= incident.seq;
-        let Some(event) = read::<AlertEvent>(raw).ok().filter(|event| is_it(event)) else { return false };
+        let is_it = |event: &Event| event.state == incident.state && event.seq >= incident.seq;
+        let Some(event) = read::<Event>(raw).ok().filter(|event| is_it(event)) else { return false };
         // Record the event, so that it is recognized as a duplicate if it is published again.
         self.incidents.event(&event, now.since(self.started));
         emit(ListenEvent::Alert { subject: &event.subject(prefix, &incident.name), event, raw });

@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::effect::{AlertLink, DeliveryReport, Effect, Line, LinkNews, Order, Published, Stored};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
-use crate::publish::event::heartbeat::ListDetails;
-use crate::publish::event::{Fit, Heartbeat, Outgoing, fit_to, header_bytes};
+use crate::message::Heartbeat;
+use crate::publish::event::{Fit, Outgoing, fit_heartbeat, fit_to, header_bytes};
 use crate::publish::outbox::{Dispatched, Outbox};
 
 /// The maximum number of events that may wait for delivery.
@@ -388,17 +388,7 @@ impl Dispatcher {
     }
 
     /// Completes a heartbeat with the delivery counts. Returns `None` if it cannot be sent.
-    pub fn heartbeat(&self, heartbeat: Heartbeat, now: Stamp) -> Option<Effect> {
-        self.heartbeat_with(heartbeat, &mut ListDetails::default(), now)
-    }
-
-    /// Like [`Self::heartbeat`], but also truncates `details` so that both fit into one message.
-    pub(super) fn heartbeat_with(
-        &self,
-        mut heartbeat: Heartbeat,
-        details: &mut ListDetails,
-        now: Stamp,
-    ) -> Option<Effect> {
+    pub(super) fn heartbeat(&self, mut heartbeat: Heartbeat, now: Stamp) -> Option<Effect> {
         if !self.connection.up || !self.heartbeats.may_publish(now) {
             return None;
         }
@@ -409,7 +399,7 @@ impl Dispatcher {
         let headers = [("Content-Type", "application/json"), ("Metawatch-Summary", summary.as_str())];
         // Ignore the result. If the heartbeat still doesn't fit, the NATS client rejects it, and we have
         // already logged that `max_payload` is too small.
-        details.fit(&mut heartbeat, header_bytes(headers.into_iter()), self.connection.max_payload);
+        fit_heartbeat(&mut heartbeat, header_bytes(headers.into_iter()), self.connection.max_payload);
         Some(Effect::Deliver(Order::Heartbeat(Box::new(heartbeat))))
     }
 
@@ -441,7 +431,7 @@ mod tests {
     const FIRING: &str = include_str!("../../../tests/data/events/v1/meta_001-firing-reported.json");
 
     fn outgoing(incident: usize) -> Outgoing {
-        let mut event: crate::publish::event::AlertEvent = serde_json::from_str(FIRING).unwrap();
+        let mut event: crate::message::Event = serde_json::from_str(FIRING).unwrap();
         event.incident = format!("i{incident}");
         event.id = format!("i{incident}.1");
         Outgoing { subject: "metawatch.alert.x".to_owned(), headers: Vec::new(), event }

@@ -298,7 +298,7 @@ impl Story {
         }
         let now = stamp(self.now, node.skew);
         let outputs = node.daemon.process(wake, now);
-        self.digest.add_outputs(self.now, &node.daemon, &outputs);
+        self.digest.add_outputs(self.now, &outputs);
         node.wake_at = node.daemon.next_wake(now);
         for effect in outputs {
             self.carry_out(who, effect, now);
@@ -306,7 +306,15 @@ impl Story {
     }
 
     pub(super) fn carry_out(&mut self, who: usize, effect: Effect, now: Stamp) {
-        let after = self.random_delay();
+        // The inventory and the auxiliary files draw from `delays`, so that they don't change a seed's other faults.
+        let has_own_delay = matches!(
+            effect,
+            Effect::SaveAuxState(..)
+                | Effect::RefreshAssets(_)
+                | Effect::CheckHealth(_)
+                | Effect::ServeInventories(_)
+        );
+        let after = if has_own_delay { 0 } else { self.random_delay() };
         match effect {
             Effect::OpenEpoch(plan) => self.schedule(who, after, Pending::Epoch(Box::new(plan), now)),
             Effect::Save(state) => {

@@ -21,6 +21,7 @@ use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
 use crate::decide::impact::{AssetReport, Availability, HealthResponse};
 use crate::decide::stop_gate::{self as gate, GateRequest, Safety, StopRequest, WatcherResponse};
+use crate::message::Monitor;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
 use crate::observe::view::ClusterView;
@@ -29,7 +30,6 @@ use crate::present::assessment::Assessment;
 use crate::present::asset_reports::ImpactList;
 use crate::present::report::open_alerts;
 use crate::present::stop_report::StopReport;
-use crate::publish::event::Monitor;
 
 /// A pipeline on a fake cluster, whose inventory refreshes complete immediately.
 struct Watcher {
@@ -95,7 +95,7 @@ impl Watcher {
             let gathered =
                 self.cluster.epoch(|number, now, timeout| self.pipeline.plan(number, now, timeout));
             let (step, now) = (self.pipeline.step(&gathered), self.cluster.now);
-            events.extend(step.events.iter().map(|event| json!(event.document())));
+            events.extend(step.events.iter().map(|event| json!(event.event)));
             if let Some(round) = self.pipeline.keeper().due_health_round(&step.view, now) {
                 let answer = |it: &TargetServer| {
                     (it.run.clone(), HealthResponse { check: self.health(it), took: Duration::ZERO })
