@@ -78,11 +78,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::log::Line;
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::message::incidents::{Incidents, Missed, Novelty};
 use crate::message::{Event, Heartbeat, State};
-use crate::watcher::daemon::Line;
 use answer::Answer;
 use audience::Relevance;
 use held::{Arrival, HeldNotifications};

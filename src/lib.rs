@@ -72,9 +72,11 @@ mod publish;
 
 pub mod pipeline;
 
+mod present;
+
 mod input;
 
-mod present;
+mod inspect;
 
 mod watcher;
 

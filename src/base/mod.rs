@@ -3,6 +3,7 @@
 pub(crate) mod code;
 pub(crate) mod duration;
 pub(crate) mod extended;
+pub(crate) mod failure;
 pub(crate) mod log;
 pub(crate) mod name;
 pub(crate) mod rare;

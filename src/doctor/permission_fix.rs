@@ -14,7 +14,7 @@ use super::user_info::{USER_INFO, UserInfo, covers};
 use super::{Connection, Operation};
 use crate::base::name::printable;
 use crate::decide::advice::{shell_quoted, single_quoted};
-use crate::present::report::style::wrapped;
+use crate::present::text::style::wrapped;
 
 /// Where the permissions of users are configured.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use super::watchers::Watchers;
 use super::{Connection, DoctorReport, Grant, Item, Operation, Outcome};
 use crate::base::name::Name;
 use crate::observe::view::{Part, ServerView};
-use crate::present::report::style::Style;
+use crate::present::text::style::Style;
 
 fn server(name: &str, cluster: &str, version: &str) -> ServerView {
     ServerView {

@@ -7,7 +7,7 @@ pub(crate) use super::permission_fix::{JwtUser, Users};
 use super::rights::Right;
 use super::{Connection, DoctorReport, Grant, Item, Operation, Outcome};
 use crate::base::name::ShortNames;
-use crate::present::report::style::{Style, Tone, width, wrapped};
+use crate::present::text::style::{Style, Tone, width, wrapped};
 
 /// The widths of the columns: the outcome, the topic, and the text.
 const OUTCOME_WIDTH: usize = 9;

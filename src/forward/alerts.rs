@@ -7,8 +7,8 @@ use super::message::is_removal;
 use super::notification::{Annotations, Notification, parse_time_or_now};
 use super::receiver::{Receiver, ReceiverBacklog};
 use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident};
+use crate::base::log::Line;
 use crate::base::stamp::Stamp;
-use crate::watcher::daemon::Line;
 
 impl Forward {
     /// Returns the labels for a notification, keeping those that must not change while its incident is open.

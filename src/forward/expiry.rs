@@ -8,10 +8,10 @@ use std::time::Duration;
 use super::notification::Notification;
 use super::systems::{SystemId, SystemState};
 use super::{Forward, OpenIncident};
+use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 use crate::message::State;
 use crate::publish::system::looks_generated;
-use crate::watcher::daemon::Line;
 
 /// A system that has been silent for this long while another still sends heartbeats is considered renamed or
 /// removed.

@@ -12,9 +12,9 @@ use super::identity::AlertIdentity;
 use super::notification::Notification;
 use super::receiver::ReceiverBacklog;
 use super::webhook::{LANE_MAX, LANES_MAX};
+use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 use crate::message::State;
-use crate::watcher::daemon::Line;
 
 /// How long a late notification is held in case its resolution follows. The limit allows a page to be sent
 /// within 15 s, even if two heartbeat intervals have already passed.

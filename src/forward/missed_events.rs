@@ -12,10 +12,10 @@ use super::identity::AlertIdentity;
 use super::message::already_over_summary;
 use super::notification::Notification;
 use super::{ALERTS_MAX, Forward};
+use crate::base::log::Line;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::message::{Event, Heartbeat, Severity, State};
 use crate::publish::history::{EVENTS_KEPT_FOR, HistoryQuery, HistoryReply, IncidentRecord, ago_ns};
-use crate::watcher::daemon::Line;
 
 /// How often to query the watchers' incident history even if no event seems to be missing. An incident that
 /// opens and resolves between two received heartbeats leaves no other trace.

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::Forward;
 use super::receiver::ReceiverBacklog;
+use crate::base::log::Line;
 use crate::base::stamp::Stamp;
-use crate::watcher::daemon::Line;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// How long a critical notification may stay undelivered before the pings to the dead man's switch stop.

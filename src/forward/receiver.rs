@@ -10,9 +10,9 @@ use super::identity::AlertIdentity;
 use super::systems::Systems;
 use super::webhook::{Delivery, RejectionOutcome, WebhookQueue};
 use super::{AlertmanagerAlert, ReceiverKind, chat};
+use crate::base::log::Line;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
-use crate::watcher::daemon::Line;
 
 /// Who consumes a receiver's notifications, which determines how they are filtered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

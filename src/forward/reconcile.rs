@@ -8,9 +8,9 @@ use super::notification::{Notification, lost_quorum};
 use super::receiver::ReceiverBacklog;
 use super::{Forward, RETRIGGER_INTERVAL};
 use crate::base::code;
+use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 use crate::message::{ActiveAlert, Heartbeat, State};
-use crate::watcher::daemon::Line;
 
 impl Forward {
     pub(super) fn reconcile(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {

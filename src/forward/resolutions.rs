@@ -17,9 +17,9 @@ use super::systems::evidence::{AlertSubject, VERDICT_WAIT, count_listed, has_pee
 use super::webhook::LANE_MAX;
 use super::{Forward, OpenIncident};
 use crate::base::code;
+use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 use crate::message::{EventGroup, Heartbeat, Severity, State, Status};
-use crate::watcher::daemon::Line;
 
 /// The resolution of a lost quorum or of `MetawatchQuiet`, which waits until every remaining fault has its
 /// own page.

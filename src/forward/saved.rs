@@ -17,9 +17,9 @@ use super::systems::Silence;
 use super::systems::evidence::LastHeartbeat;
 use super::webhook::Delivery;
 use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident};
+use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 use crate::message::incidents::{Incidents, SavedIncidents, SavedSystem};
-use crate::watcher::daemon::Line;
 
 /// The saved state of a [`Forward`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -10,12 +10,12 @@ use super::notification::{self, HeartbeatGap, Notification};
 use super::silence_cause::{ConnectionStatus, SilenceCause};
 use super::systems::{Blindness, Silence, SystemState};
 use super::{Forward, RETRIGGER_INTERVAL};
+use crate::base::log::Line;
 use crate::base::name::printable;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::message::incidents::{Learned, Quiet};
 use crate::message::{Heartbeat, State};
-use crate::watcher::daemon::Line;
 
 /// How long a new cause must last before the summary of an open `MetawatchQuiet` alert changes. After we
 /// reconnect, the watchers may need this long to elect an active watcher, and shouldn't be reported as

@@ -2,12 +2,12 @@
 
 use crate::base::name::{ShortNames, printable};
 use crate::decide::check::Verdict;
-use crate::present::report::style::{Tone, width};
 use crate::present::report::words::{
     EVIDENCE_LABELS, VERDICT_LABELS, WITHOUT_LEADER, cause_label, display_text,
 };
 use crate::present::status::PeerStatus;
 use crate::present::text::line::{Line, Span, hard_wrapped};
+use crate::present::text::style::{Tone, width};
 
 /// The space between two columns.
 const GAP: usize = 2;

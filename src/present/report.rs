@@ -9,7 +9,6 @@ pub(crate) mod numbers;
 pub(crate) mod open_alerts;
 pub(crate) mod prometheus;
 pub(crate) mod selection;
-pub(crate) mod settled;
 mod summary;
 pub(crate) mod text;
 pub(crate) mod words;
@@ -19,11 +18,11 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-pub(crate) use super::assessment::Status;
+use super::assessment::Status;
 use super::assessment::{Assessment, reasons};
 use super::assets::AssetOverview;
-pub(crate) use super::table;
-pub(crate) use super::text::style;
+use super::table;
+use super::text::style;
 use crate::decide::advice::note_without_a_group;
 use crate::message::EventEpoch;
 pub(crate) use finding::{FindingReport, PeerReport};

@@ -14,11 +14,11 @@ use std::time::Duration;
 use crate::base::name::{ShortNames, printable};
 use crate::base::rejection::Rejection;
 use crate::base::stamp::parse_wall_ns;
-use crate::present::report::Status;
-use crate::present::report::style::{Tone, ago};
+use crate::present::assessment::Status;
 use crate::present::status::SystemStatus;
+use crate::present::text::style::{Tone, ago};
 
-pub(crate) use super::text::line::Line;
+use super::text::line::Line;
 use super::text::line::hard_wrapped;
 #[cfg(test)]
 pub(crate) use keys::Sort;

@@ -21,12 +21,12 @@ use serde::Serialize;
 use crate::base::rejection::Rejection;
 use crate::decide::check::Verdict;
 use crate::message::{ActiveAlert, Advice, Cause, CauseKind, Diagnosis, Evidence, Grounds, Monitor};
+use crate::present::assessment::Status;
 use crate::present::assets::AssetOverview;
-use crate::present::report::Status;
 use crate::publish::history::HistoryReply;
 
-pub(crate) use super::assessment::Counts;
-pub(crate) use super::page;
+use super::assessment::Counts;
+use super::page;
 pub(crate) use build::StatusContext;
 pub(super) use build::group_status;
 pub(crate) use recent::{RecentEvent, RecentEvents, Totals};

@@ -11,7 +11,7 @@ use crate::decide::stop_gate::{
     AssetQuorum, DivergedStream, DoomedServer, EvidenceKind, GateDecision, RemainingQuorum, RestartLoss,
     Safety, StopRequest,
 };
-use crate::present::report::style::{width, wrapped};
+use crate::present::text::style::{width, wrapped};
 
 /// The maximum number of streams and consumers that the text output names in each list.
 const NAMED_MAX: usize = 20;

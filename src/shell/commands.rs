@@ -32,10 +32,10 @@ use std::path::PathBuf;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+use crate::base::failure::Failure;
 use crate::message::Event;
 use crate::present::report::json;
 use crate::shell::cli::{self, OutputFlags, Refused, RuleFlags, VERSION, help};
-use crate::shell::failure::Failure;
 use crate::shell::log_queue;
 use crate::shell::nats::config::{ConnectFlags, Env};
 use crate::shell::service_manager::StatusLine;

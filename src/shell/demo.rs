@@ -17,13 +17,13 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
 use crate::base::code::META_001;
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, between, parse_wall_ns};
 use crate::message::{CauseKind, Heartbeat, State, Status};
 use crate::present::report;
-use crate::present::report::style::{Style, Tone, folded, width, wrapped};
+use crate::present::text::style::{Style, Tone, folded, width, wrapped};
 use crate::shell::clock::Clock;
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::terminal::report::Out;
 use crate::subscriber::Event;
 use cluster::{Cluster, USER};

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use async_nats::ServerAddr;
 
+use crate::base::failure::Failure;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::{HEALTH_ENABLED, Question};
 use crate::doctor::forwarders::{self, PING_SUBSZ, Subscribers};
@@ -28,11 +29,10 @@ use crate::observe::view::ClusterView;
 use crate::pipeline::{Pipeline, Step};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::RunConfig;
-use crate::shell::failure::Failure;
 use crate::shell::nats::collect::PING_JSZ;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Link, Retry, connect, jwt_expiry};
-use crate::shell::nats::publish::Mode;
+use crate::watcher::daemon::Mode;
 use probe::{ExpectedReplies, Probe, Responses};
 use watcher_subscriptions::WatcherSubscriptions;
 

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::base::failure::Failure;
 use crate::base::log::Level;
 use crate::base::name::join_some;
 use crate::base::stamp::Stamp;
@@ -25,7 +26,6 @@ use crate::forward::answer::{Answer, Meaning};
 use crate::forward::{ConnectionStatus, Forward, ForwardRules, ReceiverKind};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::log;
-use crate::shell::failure::Failure;
 use crate::shell::files::state_file::StateLocation;
 use crate::shell::nats::config::{ConnectConfig, Env, Secret};
 use crate::shell::nats::connect::{FailoverHandle, Retry, connect_subscriber};

@@ -24,13 +24,13 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::stamp::Stamp;
 use crate::present::status::SystemStatus;
 use crate::present::status::numbers::Numbers;
 use crate::present::status::vitals::Vitals;
 use crate::present::status_document::StatusDocument;
 use crate::shell::clock::Clock;
-use crate::shell::failure::{Failure, FailureKind};
 use body::StatusSnapshot;
 use connections::{Connections, IsLive};
 use routes::Site;

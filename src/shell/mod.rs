@@ -7,7 +7,6 @@
 pub(crate) mod atomic_file;
 pub(crate) mod clock;
 mod disk;
-pub(crate) mod failure;
 mod log_queue;
 mod text_file;
 

@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use async_nats::{Client, ServerAddr};
 
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::stamp::Stamp;
 use crate::decide::advice::{note_on_unlisted_minority, note_without_a_leader};
 use crate::decide::alert::AlertTable;
 use crate::decide::open_alert::{OpenAlert, has_lost_quorum};
 use crate::decide::watcher_report::WatcherReport;
+use crate::inspect::settled::{More, Settled, certain_within};
 use crate::observe::epoch::EpochData;
 use crate::observe::view::RemarkKind;
 use crate::pipeline::{Pipeline, Settings, Step};
-use crate::present::report::settled::{More, Settled, certain_within};
 use crate::shell::clock::Clock;
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::collect::{CollectorOptions, Transport, Trouble};
 use crate::shell::nats::config::ConnectConfig;

@@ -9,10 +9,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::failure::Failure;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::shell::clock::Clock;
-use crate::shell::failure::Failure;
 use crate::shell::nats::config::Env;
 use crate::watcher::daemon::{Progress, Supervision};
 
@@ -192,7 +192,7 @@ impl Channel {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::failure::FailureKind;
+    use crate::base::failure::FailureKind;
 
     #[test]
     fn systemd_status_truncates_error_but_keeps_hint() {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::base::log::{Level, Line};
 use crate::base::name::PeerId;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
@@ -16,8 +17,8 @@ use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::StateVersion;
 use crate::publish::system::SystemId;
 use crate::watcher::daemon::{
-    AlertLink, AuxStateContents, Config, Daemon, DeliveryReport, Effect, EpochEnd, Level, Line, Mode, Order,
-    Published, Wake,
+    AlertLink, AuxStateContents, Config, Daemon, DeliveryReport, Effect, EpochEnd, Mode, Order, Published,
+    Wake,
 };
 use crate::watcher::election::{Chunk, MESSAGE_VERSION, PeerMessage, Role};
 

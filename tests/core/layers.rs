@@ -6,9 +6,9 @@ use std::path::Path;
 
 use regex::Regex;
 
-const LAYERS: [&str; 12] = [
-    "base", "message", "observe", "decide", "publish", "pipeline", "input", "present", "watcher", "forward",
-    "doctor", "shell",
+const LAYERS: [&str; 13] = [
+    "base", "message", "observe", "decide", "publish", "pipeline", "present", "input", "inspect", "watcher",
+    "forward", "doctor", "shell",
 ];
 
 /// A path such as `crate::observe::view`.

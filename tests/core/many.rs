@@ -12,9 +12,9 @@ use crate::message::{Event, Heartbeat, State, Status};
 use crate::observe::epoch::{Ended, Epoch, EpochInput, Plan};
 use crate::pipeline::{Pipeline, Step};
 use crate::present::assessment::Assessment;
-use crate::present::report::style::Style;
-use crate::present::report::table::{self, Shown};
 use crate::present::report::{self, nagios, selection};
+use crate::present::table::{self, Shown};
+use crate::present::text::style::Style;
 use crate::simulation::model::{Group, ReplyMode, World, server};
 use crate::support::pipeline;
 

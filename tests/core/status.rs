@@ -4,10 +4,12 @@ mod test_watcher;
 
 use std::sync::Arc;
 
-use crate::present::report::Status;
+use crate::present::assessment::Status;
+use crate::present::page;
 use crate::present::report::selection::ChosenGroups;
-use crate::present::screen::{Key, Line, Reaction, Size, Sort, Viewer, plain_line};
-use crate::present::status::{Limits, page};
+use crate::present::screen::{Key, Reaction, Size, Sort, Viewer, plain_line};
+use crate::present::status::Limits;
+use crate::present::text::line::Line;
 use crate::simulation::model::{Group, ReplyMode, World};
 use crate::support::{Random, golden, path};
 pub(crate) use test_watcher::{TestWatcher, group};

@@ -14,14 +14,14 @@ use crate::decide::check::{CHECKS, Verdict};
 use crate::input::recording::{Item, RecordingClock, items};
 use crate::message;
 use crate::pipeline::Step;
-use crate::present::assessment::Assessment;
+use crate::present::assessment::{Assessment, Status};
 use crate::present::report::exposition::{Exposition, Format};
-use crate::present::report::style::Style;
-use crate::present::report::table::{self, Shown};
-use crate::present::report::{CheckReport, Status, nagios, prometheus, text};
+use crate::present::report::{CheckReport, nagios, prometheus, text};
 use crate::present::screen::plain_line;
 use crate::present::status::numbers::{LeaderChanges, Numbers, Seen};
 use crate::present::status::{Limits, StatusContext, SystemStatus};
+use crate::present::table::{self, Shown};
+use crate::present::text::style::Style;
 use crate::support::pipeline_with;
 
 /// Returns what a watcher serves as `/status.json` and `/metrics`.

@@ -16,7 +16,8 @@ use serde_json::Value;
 use crate::core::check_report;
 use crate::core::recordings::{Line, lines};
 use crate::outputs::cases;
-use crate::present::report::{CheckReport, Status};
+use crate::present::assessment::Status;
+use crate::present::report::CheckReport;
 use crate::support::{Random, files, pipeline};
 use damage::{Damage, every_field};
 

@@ -13,7 +13,7 @@ use super::cluster::process::free_port;
 use super::in_time;
 use super::operator::Operator;
 use super::server::{SOON, Server};
-use crate::shell::failure::{Failure, FailureKind};
+use crate::base::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env, Secret};
 use crate::shell::nats::connect::{Link, LinkEvent, Operation, Retry, connect};
 

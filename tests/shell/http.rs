@@ -11,11 +11,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::base::failure::FailureKind;
 use crate::core::metrics::Samples;
 use crate::core::status::{TestWatcher, group, healthy};
 use crate::present::status::Limits;
 use crate::present::status::vitals::Vitals;
-use crate::shell::failure::FailureKind;
 use crate::shell::http::{HttpOptions, HttpServer};
 use crate::simulation::model::World;
 use crate::support::raw_http::{read_to_end, send_raw};

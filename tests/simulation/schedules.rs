@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use super::digest::Digest;
 use super::{number, seeds};
+use crate::base::log::Level;
 use crate::base::name::PeerId;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
@@ -25,7 +26,7 @@ use crate::publish::event::Outgoing;
 use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::support::Random;
-use crate::watcher::daemon::{AuxState, Config, Daemon, Effect, EpochEnd, Level, LinkNews, Mode, Wake};
+use crate::watcher::daemon::{AuxState, Config, Daemon, Effect, EpochEnd, LinkNews, Mode, Wake};
 use crate::watcher::election::PeerMessage;
 
 const START: i64 = 1_795_380_222_000;

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::{Name, join_some};
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::view::GroupView;
@@ -24,6 +25,16 @@ pub(crate) struct UnknownGroup {
     pub(crate) name: String,
     /// A hint that lists the existing groups, most similar name first.
     pub(crate) there_are: String,
+}
+
+impl From<UnknownGroup> for Failure {
+    fn from(unknown: UnknownGroup) -> Self {
+        let hint = format!(
+            "{}; --group takes a domain, or \"default\" for the group without one",
+            unknown.there_are
+        );
+        Self::new(FailureKind::Input, unknown.to_string(), hint)
+    }
 }
 
 /// The groups selected by their names or domains. Without any name, all groups are selected.

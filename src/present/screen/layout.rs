@@ -8,11 +8,11 @@ use super::{Size, incidents, short_names};
 use crate::base::code::META_107;
 use crate::base::name::{ShortNames, printable};
 use crate::base::rejection::Rejection;
-use crate::present::report::Status;
-use crate::present::report::style::{Tone, ago};
+use crate::present::assessment::Status;
 use crate::present::report::words::{no_answer, tolerance};
 use crate::present::status::{GroupStatus, PeerStatus, RecentEvent, SystemStatus};
 use crate::present::text::line::{Line, hard_wrapped};
+use crate::present::text::style::{Tone, ago};
 
 /// The maximum number of recent events on the screen.
 const EVENTS_MAX: usize = 12;
@@ -246,10 +246,10 @@ pub(super) fn footer(controls: &Controls, (from, to, of): (usize, usize, usize),
     let long = format!("q quit  {pause}  s sort: {}  {only}  ↑↓ scroll  ? help", controls.sort.as_str());
     let short = format!("q quit  {pause}  ? help");
     let room = columns.saturating_sub(place.len());
-    let fits = |text: &&String| crate::present::report::style::width(text) <= room;
+    let fits = |text: &&String| crate::present::text::style::width(text) <= room;
     let keys = [&long, &short].into_iter().find(fits).cloned().unwrap_or_else(|| "q  ?".to_owned());
     let mut line = Line::default();
-    let blank = room.saturating_sub(crate::present::report::style::width(&keys));
+    let blank = room.saturating_sub(crate::present::text::style::width(&keys));
     line.push(Some(Tone::Faint), &format!("{keys}{:blank$}{place}", ""));
     line.cut(columns)
 }

@@ -3,7 +3,8 @@
 
 use super::watcher_explanations::System;
 use crate::message::{Advice, Event, Reason, State};
-use crate::present::report::{Status, open_alerts};
+use crate::present::assessment::Status;
+use crate::present::report::open_alerts;
 
 const WARNING: &str = "s3 was removed from the meta group. Don't start or reconnect it with its old store";
 const CRASHED: (u32, &str) = (15, "s3 crashed; s1 says s3 lost 20s");

@@ -16,9 +16,9 @@ use crate::pipeline::{Pipeline, Step};
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
 use crate::present::report::selection::ChosenGroups;
-use crate::present::report::style::{Style, folded};
 use crate::present::report::{CheckReport, Report, open_alerts, text};
 use crate::present::table::{self, Shown};
+use crate::present::text::style::{Style, folded};
 use crate::simulation::player::{BEGIN_NS, Script};
 use crate::support::{pipeline, pipeline_with};
 

@@ -1,7 +1,7 @@
 //! `metawatch demo`.
 
 use super::runtime::{block_on, stop_signal};
-use crate::shell::failure::Failure;
+use crate::base::failure::Failure;
 use crate::shell::terminal::report::{self, Out};
 
 /// Runs the demo until it finishes, or until SIGINT or SIGTERM.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap_complete::Shell;
 
 use super::command_line;
-use crate::shell::failure::{Failure, FailureKind};
+use crate::base::failure::{Failure, FailureKind};
 use crate::shell::nats::config::Env;
 use crate::shell::terminal::report::{self, Out};
 

@@ -5,17 +5,17 @@ use clap::{Args, ValueEnum};
 use super::invocation::Invocation;
 use super::run::RunArgs;
 use super::runtime::{block_on, stop_signal};
+use crate::base::failure::Failure;
 use crate::doctor::permission_fix::PermissionFix;
 use crate::doctor::text::{self, Users};
 use crate::doctor::{Connection, DoctorReport, Item, Outcome, rights};
 use crate::present::report::json;
 use crate::shell::daemon::RunConfig;
 use crate::shell::doctor;
-use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect;
-use crate::shell::nats::publish::Mode;
 use crate::shell::terminal::report::Out;
+use crate::watcher::daemon::Mode;
 
 /// The flags of `metawatch doctor`: those of `run`, which it looks at in their place.
 #[derive(Debug, Args)]

@@ -2,8 +2,8 @@
 
 use clap::Args;
 
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::printable;
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::terminal::report::Out;
 
 pub(super) const HELP: &str = "\

@@ -7,10 +7,10 @@ use clap::Args;
 
 use super::invocation::Invocation;
 use super::runtime::{block_on, stop_signal};
+use crate::base::failure::{Failure, FailureKind};
 use crate::forward::ForwardRules;
 use crate::forward::answer::Meaning;
 use crate::shell::cli::values;
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::files::state_file::StateLocation;
 use crate::shell::forward::{self, ForwardConfig};
 use crate::shell::nats::config::{Env, Secret};

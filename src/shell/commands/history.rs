@@ -12,17 +12,17 @@ use tokio::time::sleep;
 use super::invocation::Invocation;
 use super::runtime::block_on;
 use crate::base::code;
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::asset_text::counted;
 use crate::present::report::json;
-use crate::present::report::style::folded;
 use crate::present::report::words::cause_label;
+use crate::present::text::style::folded;
 use crate::publish::history::{
     Description, HistoryQuery, HistoryReply, IncidentRecord, InvalidTime, since_ns,
 };
 use crate::shell::cli::{LineFormat, values};
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::ask_watcher::{NoResponse, WatcherQuery};
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Link, LinkEvent, Operation, Retry, connect};

@@ -1,7 +1,7 @@
 //! The global flags and the environment, which every command receives.
 
+use crate::base::failure::Failure;
 use crate::message::PREFIX;
-use crate::shell::failure::Failure;
 use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env};
 
 pub(super) struct Invocation<'a> {

@@ -6,10 +6,10 @@ use clap::{Args, ValueEnum};
 use tokio::sync::Notify;
 
 use super::runtime::{block_on, stop_signal};
+use crate::base::failure::Failure;
 use crate::message::State;
 use crate::present::report::{json, lines};
 use crate::shell::cli::{LineFormat, values};
-use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::listen::{self, ListenEnd, ListenEvent, ListenOptions};
 use crate::shell::terminal::report::{self, Out};

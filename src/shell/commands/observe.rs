@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use super::invocation::Invocation;
 use super::runtime::block_on;
 use super::settings::{instance, monitor, one_shot_settings};
+use crate::base::failure::Failure;
 use crate::base::rules::Rules;
 use crate::decide::check::{
     ASSETS_BROKEN, MESSAGES_LOST, broken_assets, groups_with_local_impact, lost_messages, of_group,
@@ -16,15 +17,14 @@ use crate::decide::check::{
 use crate::decide::impact;
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_report::{GroupNames, WatcherReport};
+use crate::inspect::settled::SETTLED;
 use crate::message::PREFIX;
 use crate::observe::inventory::Inventories;
 use crate::observe::view::{GroupView, RemarkKind};
 use crate::pipeline::{Settings, Step};
 use crate::present::assets::AssetOverview;
 use crate::present::report::CheckReport;
-use crate::present::report::settled::SETTLED;
 use crate::shell::cli::{RuleFlags, values};
-use crate::shell::failure::Failure;
 use crate::shell::files::offline;
 use crate::shell::nats::ask_watcher::NoResponse;
 use crate::shell::nats::config::ConnectConfig;

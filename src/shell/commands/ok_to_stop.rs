@@ -8,12 +8,12 @@ use clap::{ArgAction, Args};
 use super::impact::ImpactFormat;
 use super::invocation::Invocation;
 use super::runtime::block_on;
+use crate::base::failure::Failure;
 use crate::decide::stop_gate::{GateDecision, StopRequest};
 use crate::observe::wire::version::version;
 use crate::present::report::json;
 use crate::present::stop_report::StopReport;
 use crate::shell::cli::values;
-use crate::shell::failure::Failure;
 use crate::shell::nats::stop_gate;
 use crate::shell::terminal::report::{self, Out};
 

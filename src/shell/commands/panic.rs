@@ -4,7 +4,7 @@
 //! waits for a panicked HTTP request, would look alive but page nobody. A panic hook also covers tasks that
 //! are never joined, such as those of the NATS client.
 
-use crate::shell::failure::{Failure, FailureKind};
+use crate::base::failure::{Failure, FailureKind};
 use crate::shell::log_queue;
 use crate::shell::terminal::report;
 

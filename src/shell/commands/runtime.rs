@@ -1,6 +1,6 @@
 //! The async runtime of a command, and the signals that end it.
 
-use crate::shell::failure::{Failure, FailureKind};
+use crate::base::failure::{Failure, FailureKind};
 
 /// Runs a future on this thread.
 pub(super) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

@@ -10,15 +10,15 @@ use super::observe::{AssetFlags, PollDepth, adopt_causes, assets, observe_and_th
 use super::runtime::{block_on, leave_signal};
 use super::settings::{instance, monitor, one_shot_settings, rules};
 use crate::base::extended::Extended;
+use crate::base::failure::Failure;
 use crate::pipeline::{Settings, Step};
 use crate::present::assessment::Assessment;
 use crate::present::report::selection::{self, ChosenGroups};
-use crate::present::report::table::{self, Shown};
 use crate::present::report::{json, lines};
-use crate::present::screen::Line;
 use crate::present::status::SystemStatus;
+use crate::present::table::{self, Shown};
+use crate::present::text::line::Line;
 use crate::shell::cli::{RuleFlags, SelectionFlags, values};
-use crate::shell::failure::Failure;
 use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;

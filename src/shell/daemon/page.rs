@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_nats::Client;
 use tokio::task::JoinSet;
 
+use crate::base::failure::Failure;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::present::assessment::Assessment;
@@ -17,7 +18,6 @@ use crate::present::assets::AssetOverview;
 use crate::present::status::Limits;
 use crate::present::status_document::{RelayedStatus, StatusDocument, critical_peers};
 use crate::publish::history::HistoryQuery;
-use crate::shell::failure::Failure;
 use crate::shell::http::{HttpOptions, HttpServer};
 use crate::shell::nats::admin::is_admin;
 use crate::shell::nats::config::ConnectConfig;

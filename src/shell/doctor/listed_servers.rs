@@ -7,9 +7,9 @@ use async_nats::ServerAddr;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use crate::base::failure::FailureKind;
 use crate::doctor::authentication::{self, AuthResult};
 use crate::doctor::{Connection, Item};
-use crate::shell::failure::FailureKind;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Link, Retry, connect};
 

@@ -4,11 +4,11 @@ use std::future::Future;
 use std::time::Duration;
 
 use super::probe::Probe;
+use crate::base::failure::Failure;
 use crate::doctor::test_alert::TestAlert;
 use crate::doctor::{Item, Outcome};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::RunConfig;
-use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Retry, connect};
 

@@ -6,11 +6,12 @@ use std::io::{Cursor, Read};
 use serde_json::value::RawValue;
 use zip::ZipArchive;
 
-use super::unpack::{check_ratio, unreadable};
-use super::values::{VALUE_BYTES_MAX, without_accounts};
+use super::ratio::check_ratio;
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::printable;
+use crate::input::reader::unreadable;
+use crate::input::values::{VALUE_BYTES_MAX, without_accounts};
 use crate::observe::epoch::BYTES_MAX;
-use crate::shell::failure::{Failure, FailureKind};
 
 const ARCHIVE_BYTES_MAX: u64 = 120 << 20;
 /// The limit on the unpacked size of all JetStream reports in an archive together, including their lists of

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
-use super::reader::{InputReader, PlaybackResult, Purpose};
-use super::replay::ReplaySink;
+use super::unpack;
+use crate::base::failure::Failure;
+use crate::input::reader::{InputReader, PlaybackResult, Purpose, ReplaySink};
 use crate::pipeline::Settings;
 use crate::publish::event::Outgoing;
-use crate::shell::failure::Failure;
+use crate::shell::clock::Clock;
 use crate::shell::one_shot::Observation;
 
 /// Runs everything in `path` through the pipeline. Unreadable lines are passed to `report_unreadable`.
@@ -15,11 +16,13 @@ pub(crate) fn read(
     settings: Settings,
     report_unreadable: &mut dyn FnMut(&str),
 ) -> Result<Observation, Failure> {
-    let PlaybackResult { result, player, counts } =
-        InputReader::new(path, Purpose::Verdict, settings, None, &mut UnreadableLineSink(report_unreadable))
-            .read()?;
+    let (name, sink) = (unpack::name_of(path), &mut UnreadableLineSink(report_unreadable));
+    let content = unpack::open(path, &name)?;
+    let PlaybackResult { step, player, counts } =
+        InputReader::new(name, Clock::new().now().wall_ns(), Purpose::Verdict, settings, None, sink)
+            .read(content)?;
     let epochs = u32::try_from(counts.epochs).unwrap_or(u32::MAX);
-    Ok(Observation { step: result, alerts: player.pipeline().alert_table().clone(), epochs })
+    Ok(Observation { step, alerts: player.pipeline().alert_table().clone(), epochs })
 }
 
 /// Passes on the unreadable lines, and drops the events.

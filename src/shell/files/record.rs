@@ -15,14 +15,13 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::base::failure::{Failure, FailureKind, reason};
 use crate::base::stamp::{Stamp, millis};
 use crate::input::recording::{RecordedEpoch, RecordedEvent, VERSION};
 use crate::observe::epoch::EpochData;
 use crate::shell::clock::Clock;
 use crate::shell::disk;
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::collect::Capture;
-use crate::shell::nats::config::reason;
 use crate::shell::nats::follow_up::ReplyLog;
 use destination::Destination;
 

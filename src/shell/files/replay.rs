@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::reader::{InputReader, Purpose};
-pub(crate) use super::reader::{ReplaySink, Replayed};
+use super::unpack;
+use crate::base::failure::Failure;
+use crate::input::reader::{InputReader, Purpose, ReplaySink, Replayed};
 use crate::pipeline::Settings;
-use crate::shell::failure::Failure;
+use crate::shell::clock::Clock;
 
 /// Replays the recording or the saved server replies in `path`. `interval` overrides the poll interval in the
 /// recording.
@@ -17,7 +18,10 @@ pub(crate) fn replay(
     planned_grace: Option<Duration>,
     sink: &mut dyn ReplaySink,
 ) -> Result<Replayed, Failure> {
-    let mut reader = InputReader::new(path, Purpose::Events, settings, interval, sink);
+    let name = unpack::name_of(path);
+    let content = unpack::open(path, &name)?;
+    let mut reader =
+        InputReader::new(name, Clock::new().now().wall_ns(), Purpose::Events, settings, interval, sink);
     reader.planned_grace = planned_grace;
-    Ok(reader.read()?.counts)
+    Ok(reader.read(content)?.counts)
 }

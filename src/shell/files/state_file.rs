@@ -20,13 +20,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::base::failure::{Failure, FailureKind, reason};
 use crate::base::name::{base62, parser_error, printable};
 use crate::forward::SavedForward;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};
 use crate::shell::disk;
-use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::nats::config::{ConnectConfig, Env, reason};
+use crate::shell::nats::config::{ConnectConfig, Env};
 
 /// The version of the file format.
 const VERSION: u32 = 1;

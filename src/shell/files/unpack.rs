@@ -7,8 +7,10 @@ use std::path::Path;
 
 use flate2::bufread::MultiGzDecoder;
 
-use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::nats::config::reason;
+use super::archive;
+use super::ratio::check_ratio;
+use crate::base::failure::{Failure, FailureKind, reason};
+use crate::input::reader::{Content, unreadable};
 use crate::shell::text_file::as_utf8;
 
 /// How many bytes at the beginning identify the format.
@@ -17,10 +19,6 @@ const MAGIC_BYTES: usize = 6;
 const GZIP: &[u8] = b"\x1f\x8b";
 /// The first bytes of a zip archive, and of an empty one.
 const ZIP: [&[u8]; 2] = [b"PK\x03\x04", b"PK\x05\x06"];
-/// The highest accepted compression ratio. Real recordings stay below 100.
-const RATIO_MAX: u64 = 250;
-/// Input that unpacks to at most this size is exempt from [`RATIO_MAX`].
-const RATIO_EXEMPT_BYTES: u64 = 256 << 10;
 /// The first bytes of other formats, their names, and the commands that unpack them to stdout.
 const UNSUPPORTED_FORMATS: [(&[u8], &str, &str); 6] = [
     (b"\x28\xb5\x2f\xfd", "zstd", "zstd -dc"),
@@ -31,14 +29,13 @@ const UNSUPPORTED_FORMATS: [(&[u8], &str, &str); 6] = [
     (b"\x1f\x9d", "compress", "gzip -dc"),
 ];
 
-pub(super) enum FileContent {
-    /// UTF-8, unpacked and decoded while it is read.
-    Text(Box<dyn Read>),
-    Zip(Box<dyn Read>),
+/// Returns the name by which messages refer to a file, or to stdin for `-`.
+pub(super) fn name_of(path: &Path) -> String {
+    if path == Path::new("-") { "stdin".to_owned() } else { path.display().to_string() }
 }
 
 /// Opens a file, or stdin for `-`. `name` is its name for messages.
-pub(super) fn open(path: &Path, name: &str) -> Result<FileContent, Failure> {
+pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
     let mut packed: Box<dyn Read> = if path == Path::new("-") {
         Box::new(io::stdin().lock())
     } else {
@@ -62,7 +59,7 @@ pub(super) fn open(path: &Path, name: &str) -> Result<FileContent, Failure> {
     let is_zip = ZIP.iter().any(|begin| head.starts_with(begin));
     let mut whole: Box<dyn Read> = Box::new(Cursor::new(head).chain(packed));
     if is_zip {
-        return Ok(FileContent::Zip(whole));
+        return archive::replies(whole, name).map(Content::Replies);
     }
     if is_gzip {
         whole = Box::new(Gzip {
@@ -71,31 +68,7 @@ pub(super) fn open(path: &Path, name: &str) -> Result<FileContent, Failure> {
         });
     }
     let text = as_utf8(whole).map_err(|error| unreadable(name, &error))?;
-    Ok(FileContent::Text(Box::new(text)))
-}
-
-/// Rejects a decompression bomb.
-pub(super) fn check_ratio(packed: u64, unpacked: u64) -> io::Result<()> {
-    if unpacked <= packed.saturating_mul(RATIO_MAX).max(RATIO_EXEMPT_BYTES) {
-        return Ok(());
-    }
-    let why = format!("it unpacks to more than {RATIO_MAX} times its size, which is the limit");
-    Err(io::Error::new(ErrorKind::FileTooLarge, why))
-}
-
-/// Returns the failure for an input file that cannot be read, with a hint.
-pub(super) fn unreadable(name: &str, error: &io::Error) -> Failure {
-    let hint = if error.kind() == ErrorKind::InvalidData {
-        "recover the readable part and use that: `gzip -dc FILE > RECORDING`"
-    } else if error.kind() == ErrorKind::FileTooLarge {
-        "if this is the right file, unpack it first"
-    } else if error.kind() == ErrorKind::Unsupported && error.raw_os_error().is_none() {
-        "save the file as UTF-8, or as UTF-16 with a byte order mark"
-    } else {
-        "pass the path of a file that this user can read, or - for stdin"
-    };
-    let why = if error.raw_os_error().is_some() { reason(error) } else { error.to_string() };
-    Failure::new(FailureKind::Io, format!("cannot read {name}: {why}"), hint)
+    Ok(Content::Text(Box::new(text)))
 }
 
 /// A gzip reader that enforces [`RATIO_MAX`], and mentions gzip in its errors because the decoder doesn't.

@@ -7,11 +7,11 @@ use url::Url;
 
 use super::ForwardConfig;
 use super::receiver::{Endpoint, describe_error, read_beginning, tls_config};
+use crate::base::failure::Failure;
 use crate::base::stamp::Stamp;
 use crate::forward::Forward;
 use crate::forward::ping::{PingSchedule, outcome};
 use crate::shell::daemon::log;
-use crate::shell::failure::Failure;
 use crate::shell::nats::config::Env;
 
 /// The dead man's switch at `--ping-url`: an external service that pages when the forwarder stops calling it.

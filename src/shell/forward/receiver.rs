@@ -12,11 +12,11 @@ use sha2::{Digest, Sha256};
 use url::{Host, Url};
 
 use super::format::BodyFormat;
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::{base62, printable, shortened};
 use crate::base::stamp::Stamp;
 use crate::forward::Post;
 use crate::forward::answer::Answer;
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{Env, Secret, resolve_secret};
 use crate::shell::nats::connect::{authorities, public_authorities, tls_config_builder};
 use crate::shell::text_file;

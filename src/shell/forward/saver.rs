@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::stamp::Stamp;
 use crate::forward::{Forward, ReceiverKind, SavedForward};
 use crate::shell::clock::Clock;
 use crate::shell::disk;
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::files::state_file::{StateFile, StateLocation, StateWriter};
 use crate::shell::nats::config::{ConnectConfig, Env};
 

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use super::ForwardConfig;
 use super::format::BodyFormat;
 use super::receiver::{Header, HttpReceiver, tls_config};
+use crate::base::failure::{Failure, FailureKind, reason};
 use crate::forward::template::{BYTES_MAX, BodyTemplate};
-use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::nats::config::{Env, Secret, reason, resolve_secret};
+use crate::shell::nats::config::{Env, Secret, resolve_secret};
 
 const PAGERDUTY: &str = "https://events.pagerduty.com";
 const ROUTING_KEY_LENGTH: usize = 32;

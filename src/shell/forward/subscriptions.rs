@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use crate::base::failure::Failure;
 use crate::base::name::printable;
 use crate::base::rejection::Rejection;
 use crate::doctor::forwarders;
@@ -15,7 +16,6 @@ use crate::forward::{self, Forward};
 use crate::message::{Event, Heartbeat};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::log;
-use crate::shell::failure::Failure;
 use crate::shell::nats::connect::{Link, LinkEvent, Operation};
 use crate::shell::nats::listen::{handle_denied_subscription, read, subscribe, wait_until};
 use crate::shell::nats::service::history::request;

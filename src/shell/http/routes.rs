@@ -15,9 +15,10 @@ use tokio::sync::{Semaphore, watch};
 
 use super::body::{self, ResponseBody, StatusSnapshot};
 use crate::base::stamp::Stamp;
+use crate::present::page;
 use crate::present::report::exposition::Format;
+use crate::present::status::access;
 use crate::present::status::vitals::{self, Vitals};
-use crate::present::status::{access, page};
 use crate::shell::clock::Clock;
 
 /// The longest path with its query, in bytes.

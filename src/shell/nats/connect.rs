@@ -37,10 +37,10 @@ mod tls_policy;
 
 pub(crate) use event::{LinkEvent, Operation};
 
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::rejection::{Attempt, Rejection};
 use crate::observe::epoch::REPLIES_MAX;
 use crate::shell::clock::Clock;
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::ConnectConfig;
 use advertised::InfoSource;
 use credential_source::CredentialSource;

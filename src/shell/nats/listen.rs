@@ -9,13 +9,13 @@ use tokio::time::{Instant, sleep_until};
 
 use super::ask_watcher::{NoResponse, query_watcher};
 use super::service::history::request;
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::message::incidents::{Incidents, Missed, Novelty, OtherSender, Quiet};
 use crate::message::{ActiveAlert, Event, Heartbeat, State};
 use crate::publish::history::{HistoryQuery, HistoryReply, IncidentRecord};
 use crate::shell::clock::Clock;
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{FailoverHandle, Link, LinkEvent, Operation, Retry, connect_subscriber};
 

@@ -11,11 +11,11 @@ use super::collect::{Collector, CollectorOptions, NatsTransport, Transport, Trou
 use super::config::ConnectConfig;
 use super::connect::Link;
 use super::failover::Failover;
+use crate::base::failure::Failure;
 use crate::base::stamp::Stamp;
 use crate::doctor::judge::FIRST_SYSTEM_USER_HINT;
 use crate::observe::epoch::{EpochData, Plan};
 use crate::shell::clock::Clock;
-use crate::shell::failure::Failure;
 
 /// The maximum number of failovers in [`Poller::next_at_best_server`], so that flapping routes can't stall
 /// it.

@@ -8,6 +8,7 @@ use async_nats::Client;
 use futures_util::StreamExt;
 use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::{Name, PeerId};
 use crate::decide::stop_gate::{
     EvidenceCollector, GateDecision, GateEvidence, GateRequest, KnownGaps, Polls, SNAPSHOT_INTERVAL, Safety,
@@ -16,7 +17,6 @@ use crate::decide::stop_gate::{
 use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::wire::decode_jsz;
 use crate::shell::clock::Clock;
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::ask_watcher::{NoResponse, watcher_report};
 use crate::shell::nats::collect::{CollectorOptions, PING_JSZ, PING_STATSZ};
 use crate::shell::nats::config::ConnectConfig;

@@ -1,6 +1,6 @@
 use super::*;
 use crate::decide::check::Verdict;
-use crate::present::report::settled::{EPOCHS_MIN, SETTLED};
+use crate::inspect::settled::{EPOCHS_MIN, SETTLED};
 use crate::shell::nats::collect::fake::{Fake, fake, jsz, statsz};
 use crate::shell::nats::collect::{Collector, CollectorOptions, PING_JSZ, PING_STATSZ, Trouble};
 use crate::shell::nats::config::{ConnectFlags, Env};

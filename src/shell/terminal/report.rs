@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tracing_subscriber::EnvFilter;
 
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::printable;
-use crate::present::report::style::{Style, wrapped};
+use crate::present::text::style::{Style, wrapped};
 use crate::shell::atomic_file::{file_at, replace};
 use crate::shell::cli::{ColorWhen, LineFormat, OutputFlags};
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::log_queue;
 use crate::shell::nats::config::Env;
 use crate::shell::service_manager::is_journal;

@@ -3,7 +3,7 @@
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair as TlsKey};
 
 use super::{fails, flags_of, flags_with, secret, works};
-use crate::shell::failure::FailureKind;
+use crate::base::failure::FailureKind;
 use crate::shell::nats::config::ConnectFlags;
 use crate::shell::tests::cluster::process::free_port;
 use crate::shell::tests::server::{Certificates, Server};

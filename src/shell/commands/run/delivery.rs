@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 
 use crate::shell::nats::config::{ConnectFlags, Secret, parse_server_flag};
-use crate::shell::nats::publish::Mode;
+use crate::watcher::daemon::Mode;
 
 const HEADING: &str = "Where alerts go";
 

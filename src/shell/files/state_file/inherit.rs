@@ -11,10 +11,11 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::{Persistent, StateLocation, companion_of, file_stem, options, read, try_lock, urls};
+use crate::base::failure::reason;
 use crate::forward::SavedForward;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::shell::atomic_file::{open_regular, replace};
-use crate::shell::nats::config::{ConnectConfig, reason};
+use crate::shell::nats::config::ConnectConfig;
 use crate::watcher::daemon::AuxState;
 
 /// The required fields of `FILE.servers`, the file next to the state file that holds the configured and

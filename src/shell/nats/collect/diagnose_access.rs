@@ -2,9 +2,9 @@
 //! never as a fault of the cluster.
 
 use super::PING_JSZ;
+use crate::base::failure::{Failure, FailureKind};
 use crate::doctor::judge::SYSTEM_USER_HINT;
 use crate::observe::epoch::{Ended, EpochData};
-use crate::shell::failure::{Failure, FailureKind};
 
 /// Why metawatch cannot poll the servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use super::flags::{Layer, Setting, SettingSource};
 use super::secret::{self, ConfigValue, NSC_HINT, invalid};
 use super::server::{self, UrlCredentials};
 use super::{Auth, EmbeddedCredentials, Layers, SecretSource};
-use crate::shell::failure::{Failure, FailureKind};
+use crate::base::failure::{Failure, FailureKind};
 
 /// The settings that each select an authentication method. If one source, such as a context, sets several,
 /// the first in this list wins.

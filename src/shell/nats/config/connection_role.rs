@@ -1,7 +1,7 @@
 //! The purpose of a connection, and the names of its flags.
 
 use super::flags;
-use crate::shell::failure::Failure;
+use crate::base::failure::Failure;
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::flags::{Layer, Setting, SettingSource};
 use super::secret::{Env, expand_path, reason, unreadable};
-use crate::shell::failure::{Failure, FailureKind};
+use crate::base::failure::{Failure, FailureKind};
 use crate::shell::text_file::read_to_string;
 
 /// Which context to use, and where that was set.

@@ -26,13 +26,13 @@ pub(crate) use flags::ConnectFlags;
 pub(crate) use flags::parse_server_flag;
 pub use secret::Env;
 pub(crate) use secret::{Secret, SecretSource};
-pub(crate) use secret::{reason, resolve_secret, unreadable};
+pub(crate) use secret::{resolve_secret, unreadable};
 pub(crate) use shown::shown_path;
 
 use crate::base::duration::parse_duration;
+use crate::base::failure::{Failure, reason};
 use crate::base::name::is_subject;
 use crate::doctor::rights::SHIPPED_INBOX;
-use crate::shell::failure::Failure;
 use auth::{AUTH_SETTINGS, AlternativeAuth};
 use cli_flags::CliContext;
 use context::ContextChoice;

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use base64::Engine;
-use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine, alphabet};
 use percent_encoding::percent_decode_str;
 
 use super::shown::{is_plain_path, shown_path, shown_variable};
-use crate::shell::failure::{Failure, FailureKind};
+use crate::base::failure::{Failure, FailureKind, reason};
 use crate::shell::text_file::read_to_string;
 
 /// A text that never appears in `Debug` output or in an error.
@@ -340,15 +339,4 @@ pub(crate) fn unreadable(name: &str, path: &Path, error: &std::io::Error) -> Fai
         "check the path, and that this user can read the file"
     };
     Failure::new(FailureKind::Config, message, hint)
-}
-
-/// Describes an I/O error without the "(os error N)" suffix.
-pub(crate) fn reason(error: &std::io::Error) -> String {
-    if error.kind() == std::io::ErrorKind::NotFound {
-        "no such file".to_owned()
-    } else if let Some(own) = error.get_ref() {
-        own.to_string()
-    } else {
-        error.kind().to_string()
-    }
 }

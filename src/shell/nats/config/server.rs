@@ -3,7 +3,7 @@
 use async_nats::ServerAddr;
 
 use super::secret::{Secret, invalid, percent_decode};
-use crate::shell::failure::Failure;
+use crate::base::failure::Failure;
 
 /// The credentials in a URL: `user:password@` or `token@`.
 #[derive(Clone, Debug, PartialEq, Eq)]

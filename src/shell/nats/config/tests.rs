@@ -1,7 +1,7 @@
 use std::path::Path;
 
 use super::*;
-use crate::shell::failure::FailureKind;
+use crate::base::failure::FailureKind;
 
 /// Returns an environment with its own home directory, so that no test depends on the machine.
 fn env(home: &Path, variables: &[(&str, &str)]) -> Env {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use async_nats::rustls::{AlertDescription, CertificateError, Error as TlsError};
 use async_nats::{ConnectError, ConnectErrorKind, ServerAddr, ServerError};
 
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::rejection::Rejection;
 use crate::base::stamp::millis;
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{Auth, ConnectConfig, ConnectionRole};
 
 /// Explains a failed attempt to connect to `server`.

@@ -16,7 +16,7 @@ use super::lookup::{ResolvedNames, look_up};
 use super::servers_file::ServersFile;
 use super::tls_policy::TlsPolicy;
 use super::{RESPONSE_TIMEOUT, diagnose, tls};
-use crate::shell::failure::Failure;
+use crate::base::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 
 /// The settings and shared state for opening a connection, its reconnects and its probes.

@@ -20,7 +20,7 @@ use super::event::ConnectionState;
 use super::lookup::look_up;
 use super::servers::DisconnectReason;
 use super::{ConnectTimeout, Link, round};
-use crate::shell::failure::Failure;
+use crate::base::failure::Failure;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The maximum backoff for reopening the extra connection that listens for newly advertised servers.

@@ -17,11 +17,12 @@ use tokio::time::timeout;
 use super::credential_source::CredentialSource;
 use super::greeting::KnownSystem;
 use super::servers::LEARNED_MAX;
+use crate::base::failure::reason;
 use crate::base::stamp::{Stamp, between, parse_wall_ns};
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};
 use crate::shell::clock::Clock;
 use crate::shell::disk;
-use crate::shell::nats::config::{ConnectConfig, ConnectionRole, reason};
+use crate::shell::nats::config::{ConnectConfig, ConnectionRole};
 use crate::shell::text_file::in_background;
 
 /// The size limit for reading the file. metawatch never writes a larger one.

@@ -10,8 +10,8 @@ use async_nats::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use async_nats::rustls::sign::CertifiedKey;
 use async_nats::rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
 
-use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::nats::config::{Tls, reason, shown_path};
+use crate::base::failure::{Failure, FailureKind, reason};
+use crate::shell::nats::config::{Tls, shown_path};
 use crate::shell::text_file;
 
 type Content = std::io::Result<Vec<u8>>;

@@ -10,7 +10,7 @@ use async_nats::connection::State;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::shell::failure::Failure;
+use crate::base::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{FailoverHandle, Link, LinkEvent, Retry, connect};
 

@@ -18,9 +18,10 @@ use crossterm::{cursor, queue};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::present::report::style::Style;
-use crate::present::screen::{Key, Line, Size};
-use crate::shell::failure::{Failure, FailureKind};
+use crate::base::failure::{Failure, FailureKind};
+use crate::present::screen::{Key, Size};
+use crate::present::text::line::Line;
+use crate::present::text::style::Style;
 use crate::shell::terminal::report::hold_back;
 
 /// How many key presses and resize events can be queued before the input thread blocks.

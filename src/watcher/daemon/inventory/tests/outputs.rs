@@ -12,12 +12,12 @@ use crate::observe::epoch::EpochData;
 use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, Status};
 use crate::present::assets::AssetOverview;
-use crate::present::report::style::Style;
 use crate::present::report::{CheckReport, Report, nagios, open_alerts, prometheus, text};
 use crate::present::screen::{Size, Viewer};
 use crate::present::status::numbers::{LeaderChanges, Seen};
 use crate::present::status::{Limits, StatusContext, SystemStatus};
 use crate::present::table::{self, Shown};
+use crate::present::text::style::Style;
 use crate::simulation::player::{BEGIN_NS, Script, gather, settings};
 use crate::support::{path, pipeline, pipeline_with};
 

@@ -11,7 +11,7 @@ use crate::base::stamp::parse_wall_ns;
 use crate::input::recording::{Items, items};
 
 /// The longest line or value, in bytes: a little more than the largest poll that a recording can contain.
-pub(super) const VALUE_BYTES_MAX: usize = crate::observe::epoch::BYTES_MAX + (8 << 20);
+pub(crate) const VALUE_BYTES_MAX: usize = crate::observe::epoch::BYTES_MAX + (8 << 20);
 
 /// A sliding window over the input, which always ends at a line boundary.
 pub(super) struct ReadBuffer {
@@ -84,7 +84,7 @@ pub(super) fn is_of_other_endpoint(reply: &RawValue) -> bool {
 
 /// Copies a JetStream report without its list of streams and consumers, which may exceed the size limit for a
 /// server reply.
-pub(super) fn without_accounts(value: &RawValue) -> Box<RawValue> {
+pub(crate) fn without_accounts(value: &RawValue) -> Box<RawValue> {
     #[derive(Deserialize)]
     struct Report<'a> {
         #[serde(borrow)]

@@ -14,9 +14,9 @@ use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 
 use super::server_index::{ServerIndex, is_same_server};
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::Name;
 use crate::observe::view::RemarkKind;
-use crate::shell::failure::{Failure, FailureKind};
 use responses::Responses;
 
 /// The size limit for pasted text. Larger input is parsed only as JSON. For scale, the output of

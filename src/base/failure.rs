@@ -3,7 +3,6 @@
 use std::fmt;
 
 use crate::base::rejection::Rejection;
-use crate::present::report::selection::UnknownGroup;
 
 /// Why a command failed.
 ///
@@ -73,19 +72,20 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-impl From<UnknownGroup> for Failure {
-    fn from(unknown: UnknownGroup) -> Self {
-        let hint = format!(
-            "{}; --group takes a domain, or \"default\" for the group without one",
-            unknown.there_are
-        );
-        Self::new(FailureKind::Input, unknown.to_string(), hint)
-    }
-}
-
 impl From<serde_json::Error> for Failure {
     fn from(error: serde_json::Error) -> Self {
         let hint = "this is a bug in metawatch, so please report it";
         Self::new(FailureKind::Io, format!("cannot write JSON: {error}"), hint)
+    }
+}
+
+/// Describes an I/O error without the "(os error N)" suffix.
+pub(crate) fn reason(error: &std::io::Error) -> String {
+    if error.kind() == std::io::ErrorKind::NotFound {
+        "no such file".to_owned()
+    } else if let Some(own) = error.get_ref() {
+        own.to_string()
+    } else {
+        error.kind().to_string()
     }
 }

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Report;
+use crate::input::server_index::{ServerIndex, is_same_server};
 use crate::present::assessment::Status;
-use crate::shell::files::server_index::{ServerIndex, is_same_server};
 
 /// `/jsz` responses that are closer in time than this may come from one pass over all servers, so their
 /// timestamps alone don't make the earlier one outdated.

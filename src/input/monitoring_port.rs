@@ -15,6 +15,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::peer_limit;
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::{Name, join_some};
 use crate::base::rules::HEARD_LATELY;
 use crate::base::stamp::parse_wall_ns;
@@ -25,7 +26,6 @@ use crate::observe::view::{Answer, RemarkKind, RemarkScope, label};
 use crate::observe::wire::{JetStream, REPLY_BYTES_MAX, RejectReason, Reply, Row, decode_jsz};
 use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, Status};
-use crate::shell::failure::{Failure, FailureKind};
 
 /// The `/jsz` response of one server.
 struct Report<'a> {

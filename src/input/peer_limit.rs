@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use serde_json::value::RawValue;
 
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::{Name, PeerId};
 use crate::observe::wire::{Reply, decode_jsz};
-use crate::shell::failure::{Failure, FailureKind};
 
 /// The limit on the peers of all meta groups together.
 const PEERS_MAX: usize = 100_000;

@@ -9,8 +9,8 @@ use super::cells::{cell, cells, is_border};
 use super::table::{self, MetaTable, TITLE};
 use super::{Snapshot, Unusable};
 use crate::base::name::{Name, join_some};
+use crate::input::server_index::{ServerIndex, is_same_server};
 use crate::observe::view::RemarkKind;
-use crate::shell::files::server_index::{ServerIndex, is_same_server};
 
 pub(super) const RUN_REPORT: &str = "run `nats server report jetstream` in the system account, without filters, \
     and pass its complete output";

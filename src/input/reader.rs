@@ -4,20 +4,18 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::io::{Cursor, Read};
-use std::path::Path;
+use std::io::{self, Cursor, ErrorKind, Read};
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use super::archive;
 use super::monitoring_port::LatestResponses;
 use super::pasted::{self, Paste};
 use super::peer_limit;
-use super::unpack::{self, FileContent, unreadable};
 use super::values::{ReadBuffer, VALUE_BYTES_MAX, is_of_other_endpoint, sent_at, without_accounts};
+use crate::base::failure::{Failure, FailureKind, reason};
 use crate::decide::check::Verdict;
 use crate::decide::check::source::Source;
 use crate::input::recording::items::{InvalidItem, JsonObject, NO_VALUE, item_of};
@@ -27,8 +25,6 @@ use crate::input::recording::{
 use crate::observe::view::RemarkKind;
 use crate::pipeline::{Settings, Step};
 use crate::publish::event::Outgoing;
-use crate::shell::clock::Clock;
-use crate::shell::failure::{Failure, FailureKind};
 
 /// The limit on the total size of the buffered replies.
 const HELD_BYTES_MAX: usize = 128 << 20;
@@ -41,6 +37,14 @@ const SUPPORTED_INPUT_HINT: &str = "pass a recording from `metawatch run --recor
     `nats server report jetstream`";
 const SNAPSHOT_CAVEAT: &str = "the file is a single snapshot, so it doesn't show how long a state has lasted, or \
     whether a server that didn't reply was down, slow or never queried";
+
+/// What a file holds, once it is unpacked.
+pub(crate) enum Content {
+    /// UTF-8 text.
+    Text(Box<dyn Read>),
+    /// The JetStream reports in an archive from `nats audit gather`.
+    Replies(Vec<Box<RawValue>>),
+}
 
 /// The result of a replay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,27 +69,28 @@ pub(crate) trait ReplaySink {
 
 /// What a file is read for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     /// The file is replayed to produce alert events. In a recording, replies outside an epoch are skipped,
     /// because they have no poll time.
     Events,
     Verdict,
 }
 
-/// The check results, the pipeline and the counters after the last poll in a file has been replayed.
-pub(super) struct PlaybackResult {
-    pub(super) result: Step,
-    pub(super) player: Player,
-    pub(super) counts: Replayed,
+/// The step, the pipeline and the counters after the last poll in a file has been replayed.
+pub(crate) struct PlaybackResult {
+    pub(crate) step: Step,
+    pub(crate) player: Player,
+    pub(crate) counts: Replayed,
 }
 
-pub(super) struct InputReader<'a> {
-    path: &'a Path,
+pub(crate) struct InputReader<'a> {
     name: String,
+    /// The current time, for input that has none of its own.
+    now_ns: i64,
     purpose: Purpose,
     settings: Settings,
     interval: Option<Duration>,
-    pub(super) planned_grace: Option<Duration>,
+    pub(crate) planned_grace: Option<Duration>,
     sink: &'a mut dyn ReplaySink,
     /// Whether the sink wants no more events.
     is_closed: bool,
@@ -108,19 +113,19 @@ pub(super) struct InputReader<'a> {
 }
 
 impl<'a> InputReader<'a> {
-    /// Creates a reader for `path`, or for stdin if that is `-`. `interval` overrides the poll interval in
-    /// the recording.
-    pub(super) fn new(
-        path: &'a Path,
+    /// Creates a reader for the file that messages call `name`. `interval` overrides the poll interval in the
+    /// recording.
+    pub(crate) fn new(
+        name: String,
+        now_ns: i64,
         purpose: Purpose,
         settings: Settings,
         interval: Option<Duration>,
         sink: &'a mut dyn ReplaySink,
     ) -> Self {
-        let name = if path == Path::new("-") { "stdin".to_owned() } else { path.display().to_string() };
         Self {
-            path,
             name,
+            now_ns,
             purpose,
             settings,
             interval,
@@ -141,31 +146,31 @@ impl<'a> InputReader<'a> {
         }
     }
 
-    pub(super) fn read(mut self) -> Result<PlaybackResult, Failure> {
+    pub(crate) fn read(mut self, content: Content) -> Result<PlaybackResult, Failure> {
         let mut remarks = Vec::new();
-        match unpack::open(self.path, &self.name)? {
-            FileContent::Text(text) if self.purpose == Purpose::Verdict => {
+        match content {
+            Content::Text(text) if self.purpose == Purpose::Verdict => {
                 remarks = self.read_paste_or_json(text)?
             }
-            FileContent::Text(text) => self.read_text(text)?,
-            FileContent::Zip(zip) => self.play_as_one_epoch(&archive::replies(zip, &self.name)?)?,
+            Content::Text(text) => self.read_text(text)?,
+            Content::Replies(replies) => self.play_as_one_epoch(&replies)?,
         }
         let responses = self.play_port_responses()?;
         self.bad_lines.end(&self.name, &mut |message| self.sink.bad_line(message));
-        let Some((mut result, player)) = self.last.take().zip(self.player.take()) else {
+        let Some((mut step, player)) = self.last.take().zip(self.player.take()) else {
             if self.is_over_paste_limit {
                 return Err(pasted::too_large(&self.name));
             }
             return Err(self.input_error("contains no readable poll or server reply"));
         };
-        let is_open = result
+        let is_open = step
             .findings
             .iter()
             .any(|finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect));
         match responses {
-            Some(responses) => responses.correct(&mut result),
+            Some(responses) => responses.correct(&mut step),
             None if player.epochs() == 1 && is_open => {
-                result.remark(RemarkKind::Caveat, SNAPSHOT_CAVEAT.to_owned())
+                step.remark(RemarkKind::Caveat, SNAPSHOT_CAVEAT.to_owned())
             }
             None => {}
         }
@@ -174,18 +179,18 @@ impl<'a> InputReader<'a> {
             remarks.push((RemarkKind::Warning, pasted::skipped_warning(self.is_over_paste_limit)));
         }
         for (kind, text) in remarks {
-            result.remark(kind, text);
+            step.remark(kind, text);
         }
         if let Some(line) = self.damaged_tail_line {
             let text = format!(
                 "the end of the file, from line {line} on, is cut off or damaged, so this is the state at {}",
-                result.view.epoch.closed
+                step.view.epoch.closed
             );
-            result.remark(RemarkKind::Caveat, text);
+            step.remark(RemarkKind::Caveat, text);
         }
         let counts =
             Replayed { epochs: player.epochs(), bad_lines: self.bad_lines.count, events: self.events };
-        Ok(PlaybackResult { result, player, counts })
+        Ok(PlaybackResult { step, player, counts })
     }
 
     /// Reads the input as pasted text if possible, and as JSON otherwise. Returns any warnings and notes
@@ -380,7 +385,7 @@ impl<'a> InputReader<'a> {
     }
 
     fn new_player(&self, source: Source) -> Player {
-        Player::new(self.settings.clone(), self.interval, Clock::new().now().wall_ns())
+        Player::new(self.settings.clone(), self.interval, self.now_ns)
             .with_planned_grace(self.planned_grace)
             .reading(source)
     }
@@ -390,10 +395,10 @@ impl<'a> InputReader<'a> {
         let has_saved_replies = self.purpose == Purpose::Verdict && self.is_recording != Some(true);
         let source = if has_saved_replies { Source::SavedReplies } else { Source::Polls };
         let player = self.player.take().unwrap_or_else(|| self.new_player(source));
-        let result = self.last.insert(self.player.insert(player).play(epoch));
+        let step = self.last.insert(self.player.insert(player).play(epoch));
         // The view also has the peers that are remembered from earlier polls.
-        peer_limit::check(result.view.groups.iter().map(|group| group.peers.len()).sum(), &self.name)?;
-        for event in &result.events {
+        peer_limit::check(step.view.groups.iter().map(|group| group.peers.len()).sum(), &self.name)?;
+        for event in &step.events {
             if !self.is_closed {
                 self.events += 1;
                 self.is_closed = !self.sink.event(event)?;
@@ -436,4 +441,19 @@ fn without_other_endpoints(values: &[Box<RawValue>]) -> impl Iterator<Item = &Ra
     let reporting: BTreeSet<String> = values.iter().filter_map(|value| sender(value, true)).collect();
     let values = values.iter().map(|value| &**value);
     values.filter(move |value| sender(value, false).is_none_or(|id| !reporting.contains(&id)))
+}
+
+/// Returns the failure for an input file that cannot be read, with a hint.
+pub(crate) fn unreadable(name: &str, error: &io::Error) -> Failure {
+    let hint = if error.kind() == ErrorKind::InvalidData {
+        "recover the readable part and use that: `gzip -dc FILE > RECORDING`"
+    } else if error.kind() == ErrorKind::FileTooLarge {
+        "if this is the right file, unpack it first"
+    } else if error.kind() == ErrorKind::Unsupported && error.raw_os_error().is_none() {
+        "save the file as UTF-8, or as UTF-16 with a byte order mark"
+    } else {
+        "pass the path of a file that this user can read, or - for stdin"
+    };
+    let why = if error.raw_os_error().is_some() { reason(error) } else { error.to_string() };
+    Failure::new(FailureKind::Io, format!("cannot read {name}: {why}"), hint)
 }
