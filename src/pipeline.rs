@@ -19,6 +19,7 @@ use crate::decide::check::{self, Check, Finding, KnownAlerts, Verdict};
 use crate::decide::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::decide::health_requests::HealthRequests;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
+use crate::decide::leader_views;
 use crate::decide::lost_data::describe_doubt;
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_explanations::WatcherExplanations;
@@ -147,6 +148,10 @@ impl Pipeline {
         };
         step.warn_of_orphans(self.keeper.inventories());
         self.explain_open_quorum_alerts(&mut step);
+        if self.source.has_only_leaders() {
+            leader_views::conclude(&mut step.view, &mut step.findings);
+            step.heartbeat.epoch = event::event_epoch(&step.view.epoch, &self.settings.monitor);
+        }
         step
     }
 
@@ -669,6 +674,11 @@ pub struct Step {
 }
 
 impl Step {
+    /// Whether there is evidence of any fault.
+    pub(crate) fn has_problem(&self) -> bool {
+        self.findings.iter().any(|finding| finding.verdict.is_bad())
+    }
+
     /// Returns the meta groups as a watcher reports them to commands.
     pub(crate) fn known_groups(&self) -> Vec<KnownGroup> {
         let view = &self.view;

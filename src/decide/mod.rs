@@ -13,6 +13,7 @@ pub(crate) mod check;
 pub(crate) mod diagnosis;
 pub(crate) mod health_requests;
 pub(crate) mod impact;
+pub(crate) mod leader_views;
 pub(crate) mod lost_data;
 pub(crate) mod open_alert;
 pub(crate) mod stop_gate;

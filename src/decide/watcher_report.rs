@@ -15,6 +15,15 @@ use crate::base::name::{Name, join_some};
 use crate::observe::view::{ClusterView, GroupView};
 pub(crate) use group_names::GroupNames;
 
+/// Why no watcher responded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoResponse {
+    NoWatcher,
+    NoPermission,
+    /// The watcher is frozen or busy, or the subscriber is not a watcher.
+    TimedOut,
+}
+
 /// The maximum number of groups in a watcher's report.
 const GROUPS_MAX: usize = 1_000;
 

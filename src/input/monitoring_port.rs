@@ -17,12 +17,10 @@ use serde_json::value::RawValue;
 use super::peer_limit;
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::{Name, join_some};
-use crate::base::rules::HEARD_LATELY;
 use crate::base::stamp::parse_wall_ns;
 use crate::decide::check::source::Source;
-use crate::decide::check::{Subject, Verdict};
 use crate::input::recording::{Player, RecordedEpoch};
-use crate::observe::view::{Answer, RemarkKind, RemarkScope, label};
+use crate::observe::view::{RemarkKind, RemarkScope, label};
 use crate::observe::wire::{JetStream, REPLY_BYTES_MAX, RejectReason, Reply, Row, decode_jsz};
 use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, Status};
@@ -111,8 +109,7 @@ impl<'a> Report<'a> {
     fn evaluate(&self, new_player: &dyn Fn(Source) -> Player) -> Status {
         let Some(reply) = self.as_leader() else { return Status::Unknown };
         let mut player = new_player(Source::LeaderViews { absent: self.absent().collect() });
-        let mut step = player.play(&RecordedEpoch { replies: vec![&reply], ..RecordedEpoch::of_replies() });
-        LatestResponses::default().correct(&mut step);
+        let step = player.play(&RecordedEpoch { replies: vec![&reply], ..RecordedEpoch::of_replies() });
         Assessment::new(&step, player.pipeline().alert_table()).status
     }
 
@@ -144,7 +141,6 @@ impl<'a> Report<'a> {
 }
 
 /// The `/jsz` responses selected from a file for evaluation.
-#[derive(Default)]
 pub(super) struct LatestResponses {
     /// The leaders' responses, converted to `JSZ` replies.
     pub(super) leaders: Vec<Box<RawValue>>,
@@ -207,38 +203,8 @@ impl LatestResponses {
         Source::LeaderViews { absent: self.absent.clone() }
     }
 
-    /// Corrects the findings about followers, which the pipeline sees as unresponsive although they were
-    /// simply never queried. A follower counts as healthy if the leader has heard from it recently.
-    pub(super) fn correct(&self, step: &mut Step) {
-        let Step { view, findings, heartbeat, .. } = step;
-        let has_recent_contact = |row: &Row| row.last_contact().is_some_and(|ago| ago <= HEARD_LATELY);
-        let mut unheard = BTreeSet::new();
-        findings.retain_mut(|finding| {
-            let peer = finding.peer.and_then(|id| view.group(&finding.group)?.peer(id));
-            let unqueried =
-                peer.filter(|peer| peer.answer == Answer::None && finding.verdict == Verdict::Unknown);
-            let Some(peer) = unqueried else { return true };
-            if peer.online && peer.row.as_ref().is_some_and(has_recent_contact) {
-                finding.verdict = Verdict::Clear;
-            } else if finding.about() == Subject::Membership && peer.row.as_ref().is_some_and(Row::is_unheard)
-            {
-                unheard.insert(peer.label());
-            }
-            finding.about() == Subject::Membership
-        });
-        (view.epoch.expected, view.epoch.missing) = (view.epoch.heard, Vec::new());
-        (heartbeat.epoch.expected, heartbeat.epoch.missing) = (heartbeat.epoch.heard, Vec::new());
-        let limits = "this is only the leader's view at one moment, so it doesn't show the other servers' load or \
-                      routes, or whether they respond";
-        step.view.remarks.add(RemarkKind::Caveat, RemarkScope::System, limits.to_owned());
-        if !unheard.is_empty() {
-            let caveat = format!(
-                "the leader has not heard from {} since the last election. That is normal just after an election, but \
-                 means an outage if it is still so 10 seconds later",
-                join_some(unheard)
-            );
-            step.view.remarks.add(RemarkKind::Caveat, RemarkScope::System, caveat);
-        }
+    /// Adds what a reader must know about the responses that were left out.
+    pub(super) fn add_remarks(&self, step: &mut Step) {
         if self.has_unordered_views {
             let caveat = "the input shows a meta group more than once and no timestamps show which state is the \
                           latest, so only the worst occurrence was evaluated";

@@ -168,7 +168,7 @@ impl<'a> InputReader<'a> {
             .iter()
             .any(|finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect));
         match responses {
-            Some(responses) => responses.correct(&mut step),
+            Some(responses) => responses.add_remarks(&mut step),
             None if player.epochs() == 1 && is_open => {
                 step.remark(RemarkKind::Caveat, SNAPSHOT_CAVEAT.to_owned())
             }

@@ -9,6 +9,7 @@ use crate::base::code;
 use crate::base::rules::{CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, LOST_CONTACT_ALONE_FACTOR};
 use crate::base::stamp::Stamp;
 use crate::decide::check::{self, Finding, Verdict};
+use crate::decide::open_alert::{OpenAlert, has_lost_quorum};
 use crate::observe::view::{Answer, Contact, Streak};
 use crate::pipeline::Step;
 
@@ -115,6 +116,22 @@ fn may_be_confirmed(step: &Step, finding: &Finding) -> bool {
             takes_no_part && peer.row.is_some() && !peer.has_other_sign_of_life()
         }
         Verdict::Clear | Verdict::Gone | Verdict::Fault => false,
+    })
+}
+
+/// Whether every group is either healthy or, according to a watcher, has lost its quorum.
+pub(crate) fn is_explained(step: &Step, alerts: &[OpenAlert]) -> bool {
+    step.findings
+        .iter()
+        .all(|finding| finding.verdict.is_well() || has_lost_quorum(alerts, finding.group.as_str()))
+}
+
+/// Whether some peer has stopped responding, but too recently to be reported as suspected or offline.
+pub(crate) fn has_undecided_peer(Step { view, findings, .. }: &Step) -> bool {
+    check::by_group(view, findings).any(|(group, found)| {
+        let mut unknown = check::peers_of(found).filter(|finding| finding.verdict == Verdict::Unknown);
+        let is_silent = |id| group.peer(id).is_some_and(|peer| peer.answer == Answer::None);
+        !group.quorum_gone() && unknown.any(|finding| finding.peer.is_some_and(is_silent))
     })
 }
 

@@ -27,7 +27,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{ActiveAlert, Heartbeat, Status};
-use super::{Event, EventEpoch, LIST_MAX, SEQ_MAX};
+use super::{Event, EventEpoch, SEQ_MAX};
 use crate::base::code;
 use crate::message::{Severity, State};
 pub(crate) use senders::SavedSystem;

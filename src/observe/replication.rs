@@ -27,7 +27,6 @@ use super::asset_snapshot::{
     StreamSettings,
 };
 use crate::base::name::PeerId;
-use crate::message::Availability;
 
 /// A follower is lagging after this long without contact. Its leader normally hears from it once a second.
 const CONTACT_MAX: Duration = Duration::from_secs(3);

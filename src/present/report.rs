@@ -21,7 +21,6 @@ use serde::Serialize;
 use super::assessment::Status;
 use super::assessment::{Assessment, reasons};
 use super::assets::AssetOverview;
-use super::table;
 use super::text::style;
 use crate::decide::advice::note_without_a_group;
 use crate::message::EventEpoch;

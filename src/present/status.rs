@@ -26,7 +26,6 @@ use crate::present::assets::AssetOverview;
 use crate::publish::history::HistoryReply;
 
 use super::assessment::Counts;
-use super::page;
 pub(crate) use build::StatusContext;
 pub(super) use build::group_status;
 pub(crate) use recent::{RecentEvent, RecentEvents, Totals};

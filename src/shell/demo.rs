@@ -21,7 +21,7 @@ use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, between, parse_wall_ns};
 use crate::message::{CauseKind, Heartbeat, State, Status};
-use crate::present::report;
+use crate::present::assessment;
 use crate::present::text::style::{Style, Tone, folded, width, wrapped};
 use crate::shell::clock::Clock;
 use crate::shell::terminal::report::Out;
@@ -242,7 +242,7 @@ impl<'a> Demo<'a> {
         if self.last_printed.replace(key) == Some(key) {
             return Ok(());
         }
-        let status = report::Status::of_event(event.reason, event.state, event.severity);
+        let status = assessment::Status::of_event(event.reason, event.state, event.severity);
         let after = between(begun.wall_ns(), parse_wall_ns(&event.timestamp).unwrap_or(0)).as_secs_f64();
         let head =
             format!("   {after:>4.1} s  {}  ", style.paint(status, &format!("{:<8}", status.as_str())));

@@ -9,13 +9,11 @@ use async_nats::{Client, ServerAddr};
 
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::stamp::Stamp;
-use crate::decide::advice::{note_on_unlisted_minority, note_without_a_leader};
-use crate::decide::alert::AlertTable;
-use crate::decide::open_alert::{OpenAlert, has_lost_quorum};
+use crate::decide::advice::note_without_a_leader;
 use crate::decide::watcher_report::WatcherReport;
-use crate::inspect::settled::{More, Settled, certain_within};
+use crate::inspect::Observation;
+use crate::inspect::settled::{More, Settled, certain_within, is_explained};
 use crate::observe::epoch::EpochData;
-use crate::observe::view::RemarkKind;
 use crate::pipeline::{Pipeline, Settings, Step};
 use crate::shell::clock::Clock;
 use crate::shell::nats::ask_watcher::report_for;
@@ -48,17 +46,6 @@ pub(crate) enum ObserveUntil<'a> {
         /// is offline.
         progress: &'a mut dyn FnMut(&str),
     },
-}
-
-/// The result of polling the cluster.
-#[derive(Clone, Debug)]
-pub(crate) struct Observation {
-    /// The result of the last successful epoch.
-    pub(crate) step: Step,
-    /// The resulting alerts, including the diagnoses from follow-up requests.
-    pub(crate) alerts: AlertTable,
-    /// The number of epochs that were evaluated.
-    pub(crate) epochs: u32,
 }
 
 /// An observation, with the pipeline and connection that a command needs for further requests.
@@ -161,7 +148,7 @@ impl<'a> OneShotObserver<'a> {
                 self.send_follow_ups(poller.collector.client()).await;
             }
         }
-        let has_advice = self.last.iter().flat_map(|last| &last.findings).any(|it| it.verdict.is_bad());
+        let has_advice = self.last.as_ref().is_some_and(Step::has_problem);
         if has_advice && matches!(self.how, ObserveUntil::UntilSettled { .. }) {
             self.config.is_admin = super::nats::admin::is_admin(poller.collector.client()).await;
         }
@@ -192,20 +179,12 @@ impl<'a> OneShotObserver<'a> {
     pub(crate) fn finish(&mut self, done: Option<Result<(), Failure>>) -> Result<Observation, Failure> {
         let is_cut_short = done.transpose()?.is_none();
         let deadline = humantime::format_duration(self.deadline);
-        let mut result = self.last.take().ok_or_else(|| {
+        let step = self.last.take().ok_or_else(|| {
             let message = format!("the servers did not respond within the deadline of {deadline}");
             Failure::new(FailureKind::NoReply, message, "check the connection, or raise --deadline")
         })?;
-        if is_cut_short {
-            let text =
-                format!("the check stopped at its deadline of {deadline}, so the result may not be final");
-            result.remark(RemarkKind::Caveat, text);
-        }
-        let view = &result.view;
-        for text in [note_without_a_leader(view), note_on_unlisted_minority(view)].into_iter().flatten() {
-            result.remark(RemarkKind::Caveat, text);
-        }
-        Ok(Observation { step: result, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
+        let deadline = Some(self.deadline).filter(|deadline| *deadline != Duration::MAX);
+        Ok(Observation::of_polls(step, &self.pipeline, self.epochs, deadline, is_cut_short))
     }
 
     /// Sends `HEALTHZ` and `RAFTZ` requests to diagnose the open problems. A missing response isn't treated
@@ -293,13 +272,6 @@ impl<'a> OneShotObserver<'a> {
         }
         Ok(())
     }
-}
-
-/// Whether every group is either healthy or, according to a watcher, has lost its quorum.
-fn is_explained(step: &Step, alerts: &[OpenAlert]) -> bool {
-    step.findings
-        .iter()
-        .all(|finding| finding.verdict.is_well() || has_lost_quorum(alerts, finding.group.as_str()))
 }
 
 #[cfg(test)]

@@ -45,9 +45,7 @@ pub(crate) use aux_state::AuxStateContents;
 use aux_state::AuxStateWrites;
 use coordinator::Coordinator;
 pub(crate) use dispatch::{Dispatcher, Mode};
-pub(crate) use effect::{
-    AlertLink, DeliveryReport, EpochEnd, Level, Line, LinkNews, Order, Published, Stored,
-};
+pub(crate) use effect::{AlertLink, DeliveryReport, EpochEnd, Line, LinkNews, Order, Published, Stored};
 pub(crate) use effect::{Effect, Wake};
 use listing::ListedSummaries;
 use loss_counters::LossCounters;

@@ -11,7 +11,6 @@ use crate::decide::impact::InventoryOptions;
 use crate::message::{Event, Heartbeat, Monitor, PREFIX, State};
 use crate::observe::epoch::{Epoch, EpochInput, Plan};
 use crate::pipeline::Settings;
-use crate::present::status::Limits;
 use crate::publish::event::Outgoing;
 use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::StateVersion;

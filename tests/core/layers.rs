@@ -19,6 +19,8 @@ type Module = Vec<String>;
 struct Sources {
     /// The paths that each module uses, as written in its source, excluding `pub use` re-exports.
     uses: BTreeMap<Module, Vec<Module>>,
+    /// The code of each module, without its comments.
+    code: BTreeMap<Module, String>,
     /// The full path of each name that a module imports or re-exports.
     names: BTreeMap<(Module, String), Module>,
 }
@@ -72,6 +74,7 @@ impl Sources {
             uses.extend(
                 inline.find_iter(&code).flat_map(|path| expanded(path.as_str())).map(|(path, _)| path),
             );
+            sources.code.insert(module.clone(), text.to_string());
             sources.uses.insert(module, uses);
         }
         sources
@@ -132,4 +135,16 @@ fn imports_run_in_one_direction() {
     let wrong: Vec<String> =
         wrong.map(|((from, to), example)| format!("{from} -> {to}: {example}")).collect();
     assert!(wrong.is_empty(), "imports against the layers, or in a circle:\n{}", wrong.join("\n"));
+}
+
+/// The shell gets a result from the core and passes it on. If it could change one, two commands could disagree.
+#[test]
+fn shell_changes_no_verdict() {
+    let forbidden = Regex::new(r"\b(Finding|RemarkKind)\b|check::.*\bVerdict\b|\.findings\b|\.remark\(|mut (Step|step|observation)\b").unwrap();
+    assert!(forbidden.is_match("fn correct(step: &mut Step)"));
+    let code = Sources::read().code;
+    let shell = code.iter().filter(|(module, _)| module.first().is_some_and(|layer| layer == "shell"));
+    let found: Vec<_> = shell.map(|(module, code)| (module.join("/"), forbidden.find(code))).collect();
+    assert!(found.len() > 50, "{found:?}");
+    assert_eq!(found.into_iter().filter(|(_, found)| found.is_some()).collect::<Vec<_>>(), []);
 }

@@ -11,8 +11,9 @@ use crate::decide::alert::AlertTable;
 use crate::message::{Event, Heartbeat, State, Status};
 use crate::observe::epoch::{Ended, Epoch, EpochInput, Plan};
 use crate::pipeline::{Pipeline, Step};
+use crate::present::assessment;
 use crate::present::assessment::Assessment;
-use crate::present::report::{self, nagios, selection};
+use crate::present::report::{nagios, selection};
 use crate::present::table::{self, Shown};
 use crate::present::text::style::Style;
 use crate::simulation::model::{Group, ReplyMode, World, server};
@@ -329,7 +330,10 @@ fn many_groups_summarized_worst_first() {
     let mut one = step.clone();
     selection::select_known_groups(&mut one, &["d5".to_owned()], None).expect("a group");
     let report = check_report(&one, 8, &AlertTable::default());
-    assert_eq!((report.groups.len(), report.status, report.bad().count()), (1, report::Status::Critical, 2));
+    assert_eq!(
+        (report.groups.len(), report.status, report.bad().count()),
+        (1, assessment::Status::Critical, 2)
+    );
     let unknown =
         selection::select_known_groups(&mut step.clone(), &["d1200".to_owned()], None).expect_err("no group");
     assert!(unknown.there_are.contains("d120") || unknown.there_are.contains("d12"), "{unknown:?}");

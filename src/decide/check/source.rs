@@ -21,7 +21,7 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    pub(super) fn has_only_leaders(&self) -> bool {
+    pub(crate) fn has_only_leaders(&self) -> bool {
         match self {
             Self::LeaderViews { .. } => true,
             Self::Polls | Self::SavedReplies => false,

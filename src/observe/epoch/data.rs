@@ -126,11 +126,6 @@ impl EpochData {
         self.respondent(key).is_some_and(|respondent| respondent.delay.is_some())
     }
 
-    /// Returns the response time of each server that responded in time.
-    pub(crate) fn delays(&self) -> impl Iterator<Item = Duration> {
-        self.respondents.iter().filter_map(|respondent| respondent.delay)
-    }
-
     /// Returns the servers that should have responded and did not.
     pub(crate) fn missing(&self) -> impl Iterator<Item = &Respondent> {
         self.respondents.iter().filter(|respondent| respondent.delay.is_none())

@@ -7,23 +7,24 @@ use clap::{Args, ValueEnum};
 use futures_util::future::OptionFuture;
 use tokio::time::timeout;
 
-use super::health::HealthChecks;
+use super::health;
 use super::invocation::Invocation;
-use super::observe::{AssetFlags, PollDepth, adopt_causes, assets, observe_and_then, with_connection};
+use super::observe::{AssetFlags, PollDepth, list, observe_and_then, with_connection};
 use super::settings::rules;
 use crate::base::failure::Failure;
 use crate::base::name::ShortNames;
 use crate::decide::check::ASSETS_BROKEN;
-use crate::decide::open_alert::OpenAlert;
+use crate::decide::watcher_report::NoResponse;
+use crate::inspect::Inspection;
+use crate::inspect::health::HealthChecks;
 use crate::pipeline::Step;
-use crate::present::assessment::{Assessment, Status};
 use crate::present::assets::AssetOverview;
-use crate::present::report::{CheckReport, Report, json, nagios, prometheus, selection, text};
+use crate::present::report::{CheckReport, Report, json, nagios, prometheus, text};
 use crate::present::text::names;
 use crate::present::text::style::folded;
 use crate::shell::cli::{RuleFlags, SelectionFlags, UNKNOWN, values};
 use crate::shell::clock::Clock;
-use crate::shell::nats::ask_watcher::{NoResponse, report_for};
+use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::terminal::report::{self, Out};
 
@@ -131,42 +132,22 @@ fn check_report(
     let query = async |handle: &FailoverHandle, step: &Step| {
         let alerts =
             timeout(left().unwrap_or(Duration::MAX), report_for(handle, args.assets.prefix(), &step.view));
-        let checks =
-            OptionFuture::from(is_about_assets.then(|| HealthChecks::request(handle, step, groups, left())));
+        let checks = OptionFuture::from(
+            is_about_assets.then(|| health::request(handle, HealthChecks::targets(step, groups), left())),
+        );
         let (alerts, checks) = tokio::join!(alerts, checks);
         (watcher_reply, health) = (alerts.unwrap_or(Err(NoResponse::TimedOut)), checks.unwrap_or_default());
     };
-    let (mut observation, connection) =
+    let (observation, connection) =
         observe_and_then(args.from.as_deref(), &args.rules, invocation, depth, args.assets.prefix(), query)?;
-    selection::select_known_groups(&mut observation.step, groups, watcher_reply.as_ref().ok())?;
-    let group_names = watcher_reply.as_ref().map(|report| report.names.clone()).unwrap_or_default();
-    let is_vouched_for = watcher_reply.as_ref().is_ok_and(|it| it.vouches_for(&observation.step.view));
-    let alerts = adopt_causes(&mut observation.step, watcher_reply, groups, &rules(&args.rules));
-    let is_ok = Assessment::new(&observation.step, &observation.alerts).status == Status::Ok
-        && !alerts.iter().any(OpenAlert::is_critical);
-    let may_be_broken =
-        !is_vouched_for || health.have_errors() || alerts.iter().any(|it| it.check == ASSETS_BROKEN.code);
-    // Listing the streams and consumers is expensive for the servers, and a monitoring system runs this check all
-    // day, so leave that to a watcher if there is one. The format must not decide, or it would change the verdict.
-    let (assets, inventories) = if !is_ok || (is_about_assets && may_be_broken) {
-        assets(&mut observation, &args.assets, &group_names, connection.as_ref(), left)?
-    } else {
-        Default::default()
-    };
-    if is_ok {
-        health.note_unchecked(&mut observation.step);
-        health.warn_of_unlisted(&mut observation.step, |target| {
-            inventories.values().any(|it| it.has_listed(target.peer, &target.run))
-        });
-    }
-    let assessment = Assessment::new(&observation.step, &observation.alerts);
-    let build = if only_problems { CheckReport::brief } else { CheckReport::full };
-    let assessment = assessment.with_assets(&assets);
-    let report =
-        build(&assessment, observation.epochs.into()).with_alerts(&alerts, &assessment, &rules(&args.rules));
-    let report = with_connection(report, connection.as_ref(), &args.assets);
-    let names = names::of_view(&observation.step.view, screen);
+    let inspection = Inspection::new(observation, watcher_reply, health, groups, rules(&args.rules))?;
+    let connected = connection.as_ref();
+    let listed = list(&inspection, &args.assets, connected.filter(|_| inspection.needs_listing()), left)?;
+    let conclusion = inspection.conclude(listed.as_ref());
+    let report = conclusion.report(if only_problems { CheckReport::brief } else { CheckReport::full });
+    let report = with_connection(report, connected, &args.assets);
+    let (assets, names) = (conclusion.assets().clone(), names::of_view(conclusion.view(), screen));
     // Skip the destructors. The process is about to exit, and the OS frees the memory faster.
-    std::mem::forget(observation);
+    std::mem::forget(conclusion);
     Ok((report, assets, names))
 }

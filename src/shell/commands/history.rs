@@ -16,6 +16,7 @@ use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::asset_text::counted;
+use crate::decide::watcher_report::NoResponse;
 use crate::present::report::json;
 use crate::present::report::words::cause_label;
 use crate::present::text::style::folded;
@@ -23,7 +24,7 @@ use crate::publish::history::{
     Description, HistoryQuery, HistoryReply, IncidentRecord, InvalidTime, since_ns,
 };
 use crate::shell::cli::{LineFormat, values};
-use crate::shell::nats::ask_watcher::{NoResponse, WatcherQuery};
+use crate::shell::nats::ask_watcher::WatcherQuery;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Link, LinkEvent, Operation, Retry, connect};
 use crate::shell::nats::service::history::request;

@@ -8,8 +8,8 @@ use super::settings::{instance, monitor};
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
-use crate::decide::impact;
 use crate::decide::watcher_report::WatcherReport;
+use crate::inspect::{Observation, listing};
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
 use crate::pipeline::Settings;
 use crate::present::asset_reports::ImpactList;
@@ -19,7 +19,7 @@ use crate::present::text::style::folded;
 use crate::shell::cli::values;
 use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::inventory::{self, Collected};
-use crate::shell::one_shot::{self, Observation, ObservationResult, ObserveUntil};
+use crate::shell::one_shot::{self, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report::{self, Out};
 
 pub(super) const HELP: &str = "\
@@ -66,24 +66,23 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
     let screen = out.is_terminal().then(|| out.columns());
     let (list, names) = block_on(async {
         let how = ObserveUntil::UntilSettled { progress: &mut progress };
-        let ObservationResult { observation: Observation { mut step, alerts, .. }, connection, nats, .. } =
+        let ObservationResult { observation, connection, nats, .. } =
             one_shot::observe_within(&config, settings, how, None, Some(&flags.prefix)).await?;
         let mut watcher = match nats {
-            Some(nats) => report_for(&nats, &flags.prefix, &step.view).await.unwrap_or_default(),
+            Some(nats) => report_for(&nats, &flags.prefix, &observation.step.view).await.unwrap_or_default(),
             None => WatcherReport::default(),
         };
-        selection::select_known_groups(&mut step, &flags.group, Some(&watcher))?;
+        let Observation { step, alerts, .. } = observation.of_groups(&flags.group, Some(&watcher))?;
         let chosen = selection::ChosenGroups::new(&flags.group);
         watcher.groups.retain(|group| chosen.contains(group.name.as_str()));
         watcher.alerts.retain(|alert| chosen.contains(&alert.group));
-        let step = step;
         if is_too_large(&step.view) {
             let message = format!("cannot list the streams of more than {PEERS_MAX} peers at once");
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));
         }
         let Collected { inventories, has_watcher } =
             inventory::collect(&connection, &flags.prefix, &step.view, &watcher.names).await;
-        let reports = impact::reports(&inventories, &step.view, &step.findings, &alerts, true);
+        let reports = listing::reports(&step, &alerts, &inventories);
         if reports.is_empty() && watcher.unreachable().next().is_none() {
             let message = "no meta group peer returned its stream list";
             return Err(Failure::new(

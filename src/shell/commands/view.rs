@@ -6,14 +6,15 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::invocation::Invocation;
-use super::observe::{AssetFlags, PollDepth, adopt_causes, assets, observe_and_then, with_connection};
+use super::observe::{AssetFlags, PollDepth, list, observe_and_then, with_connection};
 use super::runtime::{block_on, leave_signal};
 use super::settings::{instance, monitor, one_shot_settings, rules};
 use crate::base::extended::Extended;
 use crate::base::failure::Failure;
+use crate::inspect::Inspection;
+use crate::inspect::health::HealthChecks;
 use crate::pipeline::{Settings, Step};
-use crate::present::assessment::Assessment;
-use crate::present::report::selection::{self, ChosenGroups};
+use crate::present::report::selection::ChosenGroups;
 use crate::present::report::{json, lines};
 use crate::present::status::SystemStatus;
 use crate::present::table::{self, Shown};
@@ -79,21 +80,13 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
     let query = async |handle: &FailoverHandle, step: &Step| {
         watcher_reply = report_for(handle, args.assets.prefix(), &step.view).await
     };
-    let (mut observation, connection) =
+    let (observation, connection) =
         observe_and_then(args.from.as_deref(), &args.rules, invocation, depth, args.assets.prefix(), query)?;
-    let (groups, rules) = (&args.selection.groups, rules(&args.rules));
-    selection::select_known_groups(&mut observation.step, groups, watcher_reply.as_ref().ok())?;
-    let group_names = watcher_reply.as_ref().map(|report| report.names.clone()).unwrap_or_default();
-    let alerts = adopt_causes(&mut observation.step, watcher_reply, groups, &rules);
-    let (assets, _) = assets(
-        &mut observation,
-        &args.assets,
-        &group_names,
-        connection.as_ref().filter(|_| !args.once),
-        || None,
-    )?;
-    let assessment = Assessment::new(&observation.step, &observation.alerts).with_assets(&assets);
-    let report = table::problems(&assessment).with_alerts(&alerts, &assessment, &rules);
+    let (health, groups) = (HealthChecks::default(), &args.selection.groups);
+    let inspection = Inspection::new(observation, watcher_reply, health, groups, rules(&args.rules))?;
+    let listed = list(&inspection, &args.assets, connection.as_ref().filter(|_| !args.once), || None)?;
+    let conclusion = inspection.conclude(listed.as_ref());
+    let (assessment, report) = (conclusion.assessment(), conclusion.report(|it, _| table::problems(it)));
     let report = with_connection(report, connection.as_ref(), &args.assets);
     let shown = if args.selection.problems { Shown::Problems } else { Shown::All };
     match args.format {
@@ -103,7 +96,8 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
         }
         ViewFormat::Json => {
             let base = table::document(&assessment, report, shown);
-            let document = json::document(&Extended { base, extra_fields: &assets }, out.is_terminal())?;
+            let document =
+                json::document(&Extended { base, extra_fields: conclusion.assets() }, out.is_terminal())?;
             out.write(&document)
         }
     }

@@ -5,10 +5,10 @@ use std::path::Path;
 use super::unpack;
 use crate::base::failure::Failure;
 use crate::input::reader::{InputReader, PlaybackResult, Purpose, ReplaySink};
+use crate::inspect::Observation;
 use crate::pipeline::Settings;
 use crate::publish::event::Outgoing;
 use crate::shell::clock::Clock;
-use crate::shell::one_shot::Observation;
 
 /// Runs everything in `path` through the pipeline. Unreadable lines are passed to `report_unreadable`.
 pub(crate) fn read(

@@ -9,7 +9,7 @@ use flate2::bufread::MultiGzDecoder;
 
 use super::archive;
 use super::ratio::check_ratio;
-use crate::base::failure::{Failure, FailureKind, reason};
+use crate::base::failure::{Failure, FailureKind};
 use crate::input::reader::{Content, unreadable};
 use crate::shell::text_file::as_utf8;
 

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{interval, sleep};
 
 use super::connect::FailoverHandle;
-use crate::decide::watcher_report::WatcherReport;
+use crate::decide::watcher_report::{NoResponse, WatcherReport};
 use crate::observe::view::ClusterView;
 
 /// How long to wait if the subject has a subscriber that doesn't respond.
@@ -23,15 +23,6 @@ const REPEAT_LARGE: Duration = Duration::from_millis(750);
 /// choosing those on a dead host until its routes time out. If two of three hosts are dead, all 19 copies miss
 /// in one query of 2,000. The first repeat is small, because a distant watcher gets it too.
 const COPIES: [usize; 4] = [1, 2, 8, 8];
-
-/// Why no watcher responded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoResponse {
-    NoWatcher,
-    NoPermission,
-    /// The watcher is frozen or busy, or the subscriber is not a watcher.
-    TimedOut,
-}
 
 /// Returns the open alerts and the meta groups of the watchers under this prefix.
 pub(super) async fn watcher_report(link: &FailoverHandle, prefix: &str) -> Result<WatcherReport, NoResponse> {

@@ -17,8 +17,9 @@ use super::connect::{FailoverHandle, Link, Retry, connect};
 use super::health::{self, HealthErrors, Requester};
 use super::request::run_blocking;
 use crate::decide::alert::AlertTable;
-use crate::decide::impact::{self, AssetReports, HealthResponses, HealthRound};
+use crate::decide::impact::{AssetReports, HealthResponses, HealthRound};
 use crate::decide::watcher_report::GroupNames;
+use crate::inspect::listing;
 use crate::observe::asset_snapshot::{AssetSnapshot, ListDetail};
 use crate::observe::inventory::{
     ConsumersAhead, Inventories, Inventory, InventoryRefresh, RefreshResult, is_too_large,
@@ -117,13 +118,10 @@ pub(crate) async fn current_reports(
     step: &Step,
     alerts: &AlertTable,
 ) -> AssetReports {
-    let Step { view, findings, .. } = step;
-    impact::reports(
-        &collect(config, prefix, view, &GroupNames::default()).await.inventories,
-        view,
-        findings,
+    listing::reports(
+        step,
         alerts,
-        true,
+        &collect(config, prefix, &step.view, &GroupNames::default()).await.inventories,
     )
 }
 

@@ -7,11 +7,12 @@ use async_nats::{Message, Subscriber};
 use futures_util::StreamExt;
 use tokio::time::{Instant, sleep_until};
 
-use super::ask_watcher::{NoResponse, query_watcher};
+use super::ask_watcher::query_watcher;
 use super::service::history::request;
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
+use crate::decide::watcher_report::NoResponse;
 use crate::message::incidents::{Incidents, Missed, Novelty, OtherSender, Quiet};
 use crate::message::{ActiveAlert, Event, Heartbeat, State};
 use crate::publish::history::{HistoryQuery, HistoryReply, IncidentRecord};

@@ -31,7 +31,6 @@ use crate::publish::event::Outgoing;
 use crate::publish::outbox::Dispatched;
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{LinkEvent, Operation};
-use crate::watcher::daemon::Mode;
 use crate::watcher::daemon::{AlertLink, DeliveryReport, LossKind, Order, Published, Stored};
 pub(crate) use alert_connection::AlertConnection;
 use barrier::{Barrier, DenialMeaning};

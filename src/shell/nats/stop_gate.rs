@@ -14,10 +14,11 @@ use crate::decide::stop_gate::{
     EvidenceCollector, GateDecision, GateEvidence, GateRequest, KnownGaps, Polls, SNAPSHOT_INTERVAL, Safety,
     StandaloneServers, StopRequest, WatcherResponse,
 };
+use crate::decide::watcher_report::NoResponse;
 use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::wire::decode_jsz;
 use crate::shell::clock::Clock;
-use crate::shell::nats::ask_watcher::{NoResponse, watcher_report};
+use crate::shell::nats::ask_watcher::watcher_report;
 use crate::shell::nats::collect::{CollectorOptions, PING_JSZ, PING_STATSZ};
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{FailoverHandle, Link, Retry, connect};

@@ -17,9 +17,9 @@ use tokio::time::{interval, timeout};
 use crate::base::failure::Failure;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
-use crate::observe::view::RemarkKind;
+use crate::inspect;
 use crate::pipeline::{Pipeline, Settings, Step};
-use crate::present::assessment::{Assessment, Status};
+use crate::present::assessment::Status;
 use crate::present::report::selection::ChosenGroups;
 use crate::present::screen::{Reaction, Viewer, plain_line};
 use crate::present::status::{Limits, RecentEvents, StatusContext, SystemStatus, Totals};
@@ -131,14 +131,11 @@ impl Observer {
         let PollResult { gathered, trouble } =
             self.poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
         self.config.preferred = self.poller.address();
-        self.pipeline.confirmed_inventories = Some(self.assets.inventories(gathered.closed));
-        let mut step = self.pipeline.step(&gathered);
+        let inventories = self.assets.inventories(gathered.closed);
+        let step =
+            inspect::watch::step(&mut self.pipeline, &gathered, inventories, self.watcher.has_timed_out);
         let report = self.watcher.report_for(&step.view);
         (self.pipeline.watcher_alerts, self.assets.group_names) = (report.alerts, report.names);
-        if self.watcher.has_timed_out {
-            let text = "no watcher responded in time, so open alerts may be missing";
-            step.remark(RemarkKind::Note, text.to_owned());
-        }
         self.watcher.request_if_due(gathered.closed);
         self.totals.take(&step.view.epoch);
         for outgoing in &step.events {
@@ -161,13 +158,9 @@ impl Observer {
             login: &self.config.advice_flags(self.config.preferred.as_ref(), self.config.is_admin),
             limits: Limits::SCREEN,
         };
-        let (selected, assets) = (self.chosen.selected(step), self.assets.current());
-        let assessment = Assessment::new(&selected, context.alerts).with_assets(assets);
-        let mut status = SystemStatus::of_chosen(&assessment, &self.chosen, &context);
-        let mut alerts = self.pipeline.watcher_alerts.clone();
-        alerts.retain(|alert| self.chosen.contains(&alert.group));
-        status.add_alerts(&alerts, &assessment, &self.pipeline.settings().rules, context.login);
-        status.note_assets(assets);
+        let (alerts, rules) = (&self.pipeline.watcher_alerts, &self.pipeline.settings().rules);
+        let mut status =
+            inspect::watch::status(step, &self.chosen, self.assets.current(), alerts, rules, &context);
         status.add_own_flags(&self.config.own_flags(&self.pipeline.settings().prefix));
         let rejection = *self.rejection.borrow();
         if let Some(rejection) = rejection {

@@ -11,7 +11,7 @@ use super::system::{Announced, Ms, Process, SERVERS_MAX, System, TICK};
 use super::timeline::Timeline;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis;
-use crate::observe::epoch::{Epoch, EpochData, EpochInput, LastReplies};
+use crate::observe::epoch::{Epoch, EpochData, EpochInput};
 use crate::pipeline::{Pipeline, Step};
 use crate::publish::event::Outgoing;
 use crate::simulation::digest::Digest;

@@ -5,8 +5,8 @@ use std::path::{MAIN_SEPARATOR, Path, PathBuf};
 use serde_json::{Map, Value};
 
 use super::flags::{Layer, Setting, SettingSource};
-use super::secret::{Env, expand_path, reason, unreadable};
-use crate::base::failure::{Failure, FailureKind};
+use super::secret::{Env, expand_path, unreadable};
+use crate::base::failure::{Failure, FailureKind, reason};
 use crate::shell::text_file::read_to_string;
 
 /// Which context to use, and where that was set.

@@ -30,7 +30,7 @@ pub(crate) use secret::{resolve_secret, unreadable};
 pub(crate) use shown::shown_path;
 
 use crate::base::duration::parse_duration;
-use crate::base::failure::{Failure, reason};
+use crate::base::failure::Failure;
 use crate::base::name::is_subject;
 use crate::doctor::rights::SHIPPED_INBOX;
 use auth::{AUTH_SETTINGS, AlternativeAuth};

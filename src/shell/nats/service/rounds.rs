@@ -17,13 +17,11 @@ use super::query::{self, AssetQuery};
 use super::{BUSY, Request, STANDS_BY, service_error};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::AlertTable;
-use crate::decide::check::{self, Verdict};
 use crate::decide::impact::{AssetReports, InventoryOptions};
 use crate::decide::stop_gate::{GateDecision, StopRequest, WatcherResponse};
 use crate::decide::watcher_report::WatcherReport;
-use crate::inspect::settled::{More, Settled};
+use crate::inspect::settled::{More, Settled, has_undecided_peer};
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
-use crate::observe::view::Answer;
 use crate::pipeline::Step;
 use crate::present::assessment::Assessment;
 use crate::present::report::open_alerts;
@@ -231,13 +229,4 @@ impl Worker {
         })
         .await;
     }
-}
-
-/// Whether some peer has stopped responding, but too recently to be reported as suspected or offline.
-fn has_undecided_peer(Step { view, findings, .. }: &Step) -> bool {
-    check::by_group(view, findings).any(|(group, found)| {
-        let mut unknown = check::peers_of(found).filter(|finding| finding.verdict == Verdict::Unknown);
-        let is_silent = |id| group.peer(id).is_some_and(|peer| peer.answer == Answer::None);
-        !group.quorum_gone() && unknown.any(|finding| finding.peer.is_some_and(is_silent))
-    })
 }

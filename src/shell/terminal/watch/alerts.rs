@@ -7,10 +7,10 @@ use serde::Deserialize;
 use tokio::task::JoinSet;
 
 use crate::base::stamp::Stamp;
-use crate::decide::watcher_report::{GroupNames, WatcherReport};
+use crate::decide::watcher_report::{GroupNames, NoResponse, WatcherReport};
 use crate::observe::view::ClusterView;
 use crate::pipeline::Pipeline;
-use crate::shell::nats::ask_watcher::{NoResponse, query_watcher};
+use crate::shell::nats::ask_watcher::query_watcher;
 use crate::shell::nats::connect::FailoverHandle;
 
 const REQUEST_INTERVAL: Duration = Duration::from_secs(2);

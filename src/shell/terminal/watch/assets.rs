@@ -7,11 +7,9 @@ use tokio::time::timeout;
 
 use crate::base::stamp::Stamp;
 use crate::decide::alert::AlertTable;
-use crate::decide::check::{broken_assets, groups_with_local_impact, of_group};
-use crate::decide::impact;
 use crate::decide::watcher_report::GroupNames;
+use crate::inspect::listing::{ListedAssets, broken_groups};
 use crate::observe::inventory::Inventories;
-use crate::observe::view::GroupView;
 use crate::pipeline::Step;
 use crate::present::assets::AssetOverview;
 use crate::present::report::selection::ChosenGroups;
@@ -24,16 +22,6 @@ use crate::shell::nats::inventory;
 const REFRESH_INTERVALS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 /// How long the first screen may wait for the inventory.
 const FIRST_WITHIN: Duration = Duration::from_secs(9);
-
-/// The result of one inventory refresh.
-#[derive(Default)]
-struct ListedAssets {
-    inventories: Inventories,
-    overview: AssetOverview,
-    /// Whether a stream or consumer looked broken although its servers are running, even if the recheck
-    /// didn't confirm that.
-    has_broken: bool,
-}
 
 #[derive(Default)]
 pub(super) struct AssetWatch {
@@ -115,18 +103,8 @@ async fn list(
     step: &Step,
     alerts: &AlertTable,
 ) -> ListedAssets {
-    let Step { view, findings, .. } = step;
-    let mut inventories = inventory::collect(config, prefix, view, names).await.inventories;
-    let mut broken: Vec<&GroupView> = view.groups.iter().collect();
-    broken.retain(|group| {
-        let inventory = inventories.get(&group.key);
-        inventory.and_then(|it| broken_assets(group, of_group(findings, &group.key), it)).is_some()
-    });
+    let mut inventories = inventory::collect(config, prefix, &step.view, names).await.inventories;
+    let broken = broken_groups(step, &inventories);
     inventory::confirm(config, &broken, &mut inventories).await;
-    let reports = impact::reports(&inventories, view, findings, alerts, true);
-    let overview = AssetOverview::new(&reports, view, &groups_with_local_impact(&step.findings));
-    // Drop inventories that still have unconfirmed faults. Those faults weren't rechecked, because an offline
-    // peer explains them, and they would raise a false alert when the peer returns.
-    inventories.retain(|key, it| !it.needs_confirming() || broken.iter().any(|group| group.key == *key));
-    ListedAssets { inventories, overview, has_broken: !broken.is_empty() }
+    ListedAssets::new(step, alerts, inventories, &broken)
 }

@@ -9,7 +9,7 @@ use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::{self, Question};
 use crate::message::Heartbeat;
 use crate::observe::asset_snapshot::AssetListReply;
-use crate::observe::epoch::{Ended, Epoch, EpochInput, LastReplies, Plan};
+use crate::observe::epoch::{Ended, Epoch, EpochInput, Plan};
 use crate::observe::inventory::InventoryRefresh;
 use crate::pipeline::FollowUp;
 use crate::simulation::virtual_system::replies::Replies;
