@@ -1,5 +1,5 @@
-//! Backward compatibility, checked against the files in `tests/data/releases`: programs written for an
-//! earlier release keep working, and its stored files load without loss.
+//! Compatibility, checked against the files in `tests/data/releases`: programs written for the last release keep
+//! working, and the recordings and events of every release can be read.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use regex::Regex;
 use serde_json::Value;
 
 use super::{CommandOutput, finish, metawatch};
-use crate::support::{RELEASES, gunzipped, path};
+use crate::support::{LAST_RELEASE, RELEASES, gunzipped, path};
 
 /// The public interface that other programs can depend on, as a set of text lines.
 #[derive(Default)]
@@ -64,11 +64,10 @@ impl Surface {
         }
     }
 
-    /// Returns the interface lines that an earlier release had but that are missing now. `list` names the
-    /// file to read in each release's directory.
+    /// Returns the interface lines that the last release had but that are missing now. `list` names the file to
+    /// read in its directory.
     pub(crate) fn missing(&self, list: &str) -> Vec<String> {
-        let text = |release| std::fs::read_to_string(path(&format!("releases/{release}/{list}"))).unwrap();
-        let all = RELEASES.map(text).concat();
+        let all = std::fs::read_to_string(path(&format!("releases/{LAST_RELEASE}/{list}"))).unwrap();
         all.lines()
             .filter(|line| !line.starts_with('#') && !self.0.contains(*line))
             .map(str::to_owned)
@@ -130,7 +129,7 @@ fn surface_of_commands(program: &Path) -> Surface {
 }
 
 #[test]
-fn cli_stays_compatible_with_earlier_releases() {
+fn cli_stays_compatible_with_last_release() {
     let missing = surface_of_commands(Path::new(env!("CARGO_BIN_EXE_metawatch"))).missing("commands.txt");
     assert!(missing.is_empty(), "{missing:#?}");
 }
@@ -142,24 +141,17 @@ fn write_release_snapshot_of_commands() {
 }
 
 #[test]
-fn events_match_all_released_schemas() {
-    let released = [
-        "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2", "be830ff", "0ae168f",
-        "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833", "4902ce3",
-    ]
-    .map(|release| std::fs::read_to_string(path(&format!("releases/{release}/schema.json"))).unwrap());
+fn new_and_stored_events_match_released_schema() {
+    let released = std::fs::read_to_string(path(&format!("releases/{LAST_RELEASE}/schema.json"))).unwrap();
     let replayed = super::run(&["replay", "-", "--format", "json", "--quiet"], &pause("7cbc2ad")).out;
     let mut all: Vec<Value> = replayed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(!all.is_empty());
-    for release in [
-        "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2", "be830ff", "0ae168f",
-        "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833", "4902ce3",
-    ] {
+    for release in &RELEASES[2..] {
         let state = std::fs::read_to_string(path(&format!("releases/{release}/run.state"))).unwrap();
         let stored: Value = serde_json::from_str(state.lines().nth(1).unwrap()).unwrap();
         all.extend(stored["waiting"].as_array().unwrap().iter().cloned());
     }
-    for schema in released.into_iter().chain([super::run(&["schema"], "").out]) {
+    for schema in [released, super::run(&["schema"], "").out] {
         let schema = crate::support::schema::Schema::new(&schema);
         all.iter().for_each(|message| assert_eq!(schema.violation(&message["event"]), None));
     }

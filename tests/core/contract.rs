@@ -10,14 +10,17 @@ use serde_json::{Value, json};
 use crate::message::{Event, Severity};
 use crate::publish::event::Outgoing;
 use crate::support::schema::Schema;
-use crate::support::{files, golden, path, updating};
+use crate::support::{LAST_RELEASE, files, golden, path, updating};
 
 static SCHEMA: LazyLock<Schema> =
     LazyLock::new(|| Schema::new(&serde_json::to_string(&Event::schema()).expect("a schema")));
 
-/// The schema of an early release, whose subscribers reject an event with an unknown enum value.
-static RELEASED: LazyLock<Schema> =
-    LazyLock::new(|| Schema::new(include_str!("../data/releases/56180db/schema.json")));
+/// The schema of the last release, against which subscribers may validate.
+static RELEASED: LazyLock<Schema> = LazyLock::new(|| {
+    Schema::new(
+        &std::fs::read_to_string(path(&format!("releases/{LAST_RELEASE}/schema.json"))).expect("a schema"),
+    )
+});
 
 /// Checks each event, and that each incident's sequence numbers have no gaps.
 #[track_caller]

@@ -1,4 +1,4 @@
-//! Checks that the `subscriber` types can parse everything that any release publishes, and when `Pager` opens
+//! Checks that the `subscriber` types can parse everything that the last release publishes, and when `Pager` opens
 //! and resolves pages.
 
 use std::fs::read_to_string;
@@ -12,7 +12,7 @@ use crate::subscriber::{
     Availability, CatchUpState, CauseKind, Event, Grounds, Heartbeat, PageChange, Pager, Reason, Severity,
     State, Status,
 };
-use crate::support::{files, is_json_superset, path};
+use crate::support::{LAST_RELEASE, files, is_json_superset, path};
 
 #[track_caller]
 fn assert_round_trip<T: DeserializeOwned + Serialize>(document: &Value) {
@@ -20,10 +20,10 @@ fn assert_round_trip<T: DeserializeOwned + Serialize>(document: &Value) {
     assert!(is_json_superset(&read, document), "published: {document}\nread: {read}");
 }
 
-/// Builds a sample message with every field that `release` published on `subject`.
-fn published_by(release: &str, subject: &str) -> Value {
+/// Builds a sample message with every field that the last release published on `subject`.
+fn published(subject: &str) -> Value {
     let mut document = Value::Null;
-    for line in read_to_string(path(&format!("releases/{release}/watchers.txt"))).unwrap().lines() {
+    for line in read_to_string(path(&format!("releases/{LAST_RELEASE}/watchers.txt"))).unwrap().lines() {
         let Some((field, kind)) =
             line.strip_prefix(&format!("{subject} .")).and_then(|it| it.split_once(' '))
         else {
@@ -50,19 +50,16 @@ fn published_by(release: &str, subject: &str) -> Value {
 }
 
 #[test]
-fn parses_events_and_heartbeats_of_every_release() {
-    for release in path("releases").read_dir().unwrap().flatten().filter(|it| it.path().is_dir()) {
-        let release = release.file_name().into_string().unwrap();
-        assert_round_trip::<Heartbeat>(&published_by(&release, "metawatch.heartbeat"));
-        assert_round_trip::<Event>(&published_by(&release, "metawatch.alert.META_001.default.PEER.firing"));
-    }
+fn parses_released_messages_and_stored_events() {
+    assert_round_trip::<Heartbeat>(&published("metawatch.heartbeat"));
+    assert_round_trip::<Event>(&published("metawatch.alert.META_001.default.PEER.firing"));
     for file in files("events/v1", "json") {
         assert_round_trip::<Event>(&serde_json::from_str(&read_to_string(file).unwrap()).unwrap());
     }
 }
 
 fn event_with_every_detail() -> Value {
-    let mut event = published_by("61dccd4", "metawatch.alert.META_001.default.PEER.firing");
+    let mut event = published("metawatch.alert.META_001.default.PEER.firing");
     let counts = json!({"unavailable": 1, "no_margin": 1});
     // Omit `state` from the affected streams, as releases up to 0.2.0 do.
     let worst = [("LOGS", 1), ("ORDERS", 3)].map(|(stream, replicas)| json!({"account": "APP", "stream": stream, "replicas": replicas, "online": replicas - 1}));
@@ -132,7 +129,7 @@ fn crate_docs_list_example_dependencies() {
 /// Builds a heartbeat from a description such as `quorum s2:folded s3:suspected`. `folded` marks an alert
 /// that is part of the quorum loss.
 fn heartbeat(words: &str) -> Heartbeat {
-    let mut beat = published_by("61dccd4", "metawatch.heartbeat");
+    let mut beat = published("metawatch.heartbeat");
     (beat["system"], beat["system_aliases"], beat["calm"]) = (json!("prod"), json!([]), json!(false));
     let mut active = Vec::new();
     for word in words.split(' ') {

@@ -131,10 +131,8 @@ async fn released_watcher_interfaces_still_exist() {
 #[tokio::test]
 async fn starts_with_state_files_of_earlier_releases() {
     let cluster = three().await;
-    for release in [
-        "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2", "be830ff", "0ae168f",
-        "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833", "4902ce3", "cfbede3",
-    ] {
+    // The first two releases have no auxiliary files.
+    for release in &crate::support::RELEASES[2..] {
         start_with_files_of(release, &cluster).await;
     }
 }

@@ -25,6 +25,9 @@ pub(crate) const RELEASES: [&str; 20] = [
     "4902ce3", "cfbede3",
 ];
 
+/// The release whose interfaces must keep working.
+pub(crate) const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
+
 /// Durations that reach exactly 2^64 seconds, on which humantime 2.4 panics.
 pub(crate) const OVERFLOWING_DURATIONS: [&str; 6] = [
     "18446744073709551615s 1000000000ns",
