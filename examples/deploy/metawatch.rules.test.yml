@@ -8,7 +8,7 @@ tests:
   - name: all is well, and nobody is paged
     interval: 15s
     input_series:
-      - { series: 'metawatch_meta_peer_critical{job="metawatch",instance="a",group="default",peer="p1"}', values: '0x80' }
+      - { series: 'metawatch_meta_peer_offline{job="metawatch",instance="a",group="default",peer="p1"}', values: '0x80' }
       - { series: 'metawatch_meta_peer_info{job="metawatch",instance="a",group="default",peer="p1",name="s1",cluster="c1"}', values: '1x80' }
       - { series: 'metawatch_meta_check{job="metawatch",instance="a",group="default",check="META_006"}', values: '0x80' }
       - { series: 'metawatch_meta_failures_left{job="metawatch",instance="a",group="default"}', values: '1x80' }
@@ -45,11 +45,11 @@ tests:
   - name: a peer goes, seen by two watchers of which one does not know its name, and comes back
     interval: 15s
     input_series:
-      - { series: 'metawatch_meta_peer_critical{job="metawatch",instance="a",group="default",peer="p3"}', values: '0 0 1x7 0x10' }
-      - { series: 'metawatch_meta_peer_critical{job="metawatch",instance="b",group="default",peer="p3"}', values: '0 0 0 1x6 0x10' }
+      - { series: 'metawatch_meta_peer_offline{job="metawatch",instance="a",group="default",peer="p3"}', values: '0 0 1x7 0x10' }
+      - { series: 'metawatch_meta_peer_offline{job="metawatch",instance="b",group="default",peer="p3"}', values: '0 0 NaN 1x6 0x10' }
       - { series: 'metawatch_meta_peer_info{job="metawatch",instance="a",group="default",peer="p3",name="s3",cluster="c1"}', values: '1x20' }
       - { series: 'metawatch_meta_peer_info{job="metawatch",instance="b",group="default",peer="p3",name=""}', values: '1x20' }
-      - { series: 'metawatch_meta_peer_critical{job="metawatch",instance="a",group="other",peer="p9"}', values: '0x9 1x10' }
+      - { series: 'metawatch_meta_peer_offline{job="metawatch",instance="a",group="other",peer="p9"}', values: '0x9 1x10' }
       - { series: 'metawatch_meta_peer_info{job="metawatch",instance="a",group="other",peer="p9",name=""}', values: '1x20' }
       - { series: 'metawatch_meta_failures_left{job="metawatch",instance="a",group="default"}', values: '1 1 0x7 1x10' }
       - { series: 'metawatch_meta_failures_left{job="metawatch",instance="b",group="default"}', values: '1 1 NaN 0x6 1x10' }
@@ -147,7 +147,7 @@ tests:
       - { series: 'metawatch_ready{job="metawatch",instance="a"}', values: '1x4 stale _x19 1x20' }
       - { series: 'metawatch_meta_peers{job="metawatch",instance="a",group="default"}', values: '3x4 stale _x19 3x20' }
       - { series: 'metawatch_meta_peer_info{job="metawatch",instance="a",group="default",peer="p3",name="s3"}', values: '1x4 stale _x19 1x20' }
-      - { series: 'metawatch_meta_peer_critical{job="metawatch",instance="a",group="default",peer="p3"}', values: '1x4 stale _x19 0x20' }
+      - { series: 'metawatch_meta_peer_offline{job="metawatch",instance="a",group="default",peer="p3"}', values: '1x4 stale _x19 0x20' }
       - { series: 'metawatch_meta_check{job="metawatch",instance="a",group="default",check="META_006"}', values: '1x4 stale _x19 0x20' }
       - { series: 'metawatch_ready{job="other",instance="c"}', values: '1x40' }
     alert_rule_test:
@@ -181,8 +181,8 @@ tests:
     interval: 15s
     input_series:
       - { series: 'metawatch_meta_peers{job="metawatch",instance="a",group="default"}', values: '3x10 2x29 stale _x3 2x20' }
-      - { series: 'metawatch_meta_peer_critical{job="metawatch",instance="a",group="default",peer="p1"}', values: '0x40 stale _x3 0x20' }
-      - { series: 'metawatch_meta_peer_critical{job="metawatch",instance="a",group="default",peer="p3"}', values: '1x10 stale' }
+      - { series: 'metawatch_meta_peer_offline{job="metawatch",instance="a",group="default",peer="p1"}', values: '0x40 stale _x3 0x20' }
+      - { series: 'metawatch_meta_peer_offline{job="metawatch",instance="a",group="default",peer="p3"}', values: '1x10 stale' }
     alert_rule_test:
       - eval_time: 2m
         alertname: MetawatchPeerOffline
@@ -313,7 +313,7 @@ tests:
     input_series:
       - { series: 'metawatch_watcher_info{job="metawatch",instance="a",name="a",system="main"}', values: '1x4 stale' }
       - { series: 'metawatch_meta_peers{job="metawatch",instance="a",group="default"}', values: '3x4 stale' }
-      - { series: 'metawatch_meta_peer_critical{job="metawatch",instance="a",group="default",peer="p3"}', values: '1x4 stale' }
+      - { series: 'metawatch_meta_peer_offline{job="metawatch",instance="a",group="default",peer="p3"}', values: '1x4 stale' }
       - { series: 'metawatch_meta_check{job="metawatch",instance="a",group="default",check="META_006"}', values: '1x4 stale' }
     promql_expr_test:
       - eval_time: 10m

@@ -6,10 +6,11 @@ groups:
     rules:
       # While no watcher can be scraped, these rules hold their last result for an hour, so that a dead watcher resolves
       # nothing. They repeat their own result because older samples would include peers that have since returned or
-      # been removed. A peer in a planned stop (--planned-grace) is offline but not critical.
+      # been removed. A peer in a planned stop (--planned-grace) is offline but not critical. `metawatch check --format
+      # prometheus` reports only whether it is offline.
       - record: job:metawatch_meta_peer_offline:held
         expr: |
-          max by (job, domain, group, peer) (metawatch_meta_peer_critical)
+          max by (job, domain, group, peer) (metawatch_meta_peer_critical or metawatch_meta_peer_offline)
           or
           (job:metawatch_meta_peer_offline:held unless on (job) metawatch_meta_peers)
             and on (job) last_over_time(metawatch_meta_peers[1h])
