@@ -3,6 +3,9 @@
 //! Each exposition is written from a snapshot of the values. There is no registry, so a series disappears
 //! with its peer or group. Both formats contain the same samples
 //! (prometheus.io/docs/instrumenting/exposition_formats, the OpenMetrics specification 1.0.0).
+//!
+//! The `prometheus-client` crate (0.25) can't replace this. Its only text format is OpenMetrics, whose `info`
+//! type the Prometheus format rejects, and it has no summaries and doesn't escape label values.
 
 use std::borrow::Cow;
 use std::fmt::Display;
