@@ -220,7 +220,7 @@ impl History {
         };
         let peers =
             || epoch.replies.iter().filter(|it| saved.has_member(&it.server) && !is_of_other_site(it));
-        if peers().any(|reply| has_meta(reply)) {
+        if peers().any(&has_meta) {
             let has_alert = self.group(key).is_some();
             let mut in_domain = peers().filter(|it| it.server.domain == saved.domain).peekable();
             // The peers respond under a new domain. If the old domain has an open alert, restore its group
@@ -237,8 +237,8 @@ impl History {
         let is_down = !epoch.replies.is_empty() && peers().next().is_none();
         // Peers with JetStream disabled make their group count as missing only if another meta group
         // responds. If none does, the watcher reports that it cannot monitor anything, which already pages.
-        let is_disabled = peers().all(|reply| reply.jetstream == JetStream::Disabled)
-            && epoch.replies.iter().any(|reply| has_meta(reply));
+        let is_disabled =
+            peers().all(|reply| reply.jetstream == JetStream::Disabled) && epoch.replies.iter().any(has_meta);
         (is_down || is_disabled).then_some(true)
     }
 
