@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::judge::{self, AccountFacts, ClockReading, Reach};
+use super::permission_fix::PermissionFix;
+use super::rights::Right;
 use super::rights::{self, Tried, knows_traces};
-use super::text::{JwtUser, Users, end, lines, permissions};
+use super::text::{JwtUser, Users, end, lines};
 use super::user_info::UserInfo;
 use super::watchers::Watchers;
 use super::{Connection, DoctorReport, Grant, Item, Operation, Outcome};
@@ -333,6 +335,12 @@ fn summary_states_outcome_and_what_was_not_tested() {
             (code, format!("\n{}\n", last.join("\n")))
         );
     }
+}
+
+/// Returns instructions for granting all of `rights` to a user whose current permissions are unknown.
+fn permissions(connection: Connection, rights: &[Right], users: &Users) -> String {
+    let denied_operations = BTreeSet::from([Operation::Publish, Operation::Subscribe]);
+    PermissionFix { connection, needed: rights, denied_operations, info: None }.text(users)
 }
 
 #[test]

@@ -60,13 +60,6 @@ pub(crate) fn granted(report: &DoctorReport, style: Style) -> String {
     }
 }
 
-/// Returns instructions for granting all of `rights` to a user whose current permissions are unknown.
-#[cfg(test)]
-pub(crate) fn permissions(connection: Connection, rights: &[Right], users: &Users) -> String {
-    let denied_operations = BTreeSet::from([Operation::Publish, Operation::Subscribe]);
-    PermissionFix { connection, needed: rights, denied_operations, info: None }.text(users)
-}
-
 /// Formats `label` followed by `text`, which is wrapped with a hanging indent.
 fn block(label: &str, text: &str) -> String {
     let mut block = String::new();

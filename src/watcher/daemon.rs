@@ -26,27 +26,31 @@ mod supervision;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::base::log::Line;
 use crate::base::name::Name;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
 use crate::decide::impact::InventoryOptions;
 use crate::message::{Heartbeat, Monitor, Status};
+use crate::observe::epoch::{Ended, EpochData};
 use crate::observe::wire::AnnouncementKind;
 use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
 use crate::publish::event::Outgoing;
 use crate::publish::history::IncidentLog;
 use crate::publish::outbox::Outbox;
-use crate::publish::replicated_state::{ReplicatedState, StateVersion};
+use crate::publish::replicated_state::ReplicatedState;
 use crate::publish::system::SystemId;
 pub(crate) use crate::watcher::election::AuxState;
 use crate::watcher::election::{PeerMessage, Role, WatcherIdentity};
 pub(crate) use aux_state::AuxStateContents;
-use aux_state::AuxStateWrites;
+use aux_state::{AuxDocuments, AuxStateWrites};
 use coordinator::Coordinator;
 pub(crate) use dispatch::{Dispatcher, Mode};
-pub(crate) use effect::{AlertLink, DeliveryReport, EpochEnd, Line, LinkNews, Order, Published, Stored};
+pub(crate) use effect::{AlertLink, DeliveryReport, EpochEnd, LinkNews, Order, Published, Stored};
 pub(crate) use effect::{Effect, Wake};
+use history::KeptHistory;
+use inventory::KeptInventory;
 use listing::ListedSummaries;
 use loss_counters::LossCounters;
 pub(crate) use loss_counters::LossKind;
@@ -131,13 +135,9 @@ pub(crate) struct Daemon {
     follow_up_pending: bool,
     /// Whether this watcher was active at the end of the last epoch.
     was_active: bool,
-    status: Option<Status>,
     loss_counters: LossCounters,
     /// Whether the alerts or the outbox may have changed since the replicated state was last updated.
     changed: bool,
-    /// Whether the inventories changed while this watcher wasn't active. It saves them if it takes over before
-    /// the active watcher has sent newer ones.
-    is_inventory_unsaved: bool,
     /// The polling connection's `max_payload`, in bytes, which limits messages to other watchers.
     peer_limit: usize,
     /// Whether this watcher subscribes to the subjects of all other watchers, or only to the broadcast
@@ -146,8 +146,9 @@ pub(crate) struct Daemon {
     /// Whether this watcher has announced its shutdown to the other watchers.
     farewell_sent: bool,
     status_history: StatusHistory,
-    incident_log: IncidentLog,
-    kept_runs: KeptRuns,
+    history: KeptHistory,
+    inventory: KeptInventory,
+    runs: KeptRuns,
     summaries: ListedSummaries,
     /// Which servers reject the credentials of the polling connection. This is used only for reporting.
     pub(crate) rejection: Option<Rejection>,
@@ -166,7 +167,8 @@ impl Daemon {
         let Monitor { name, instance, .. } = settings.monitor.clone();
         let me = WatcherIdentity::new(instance, name, now.wall_ns());
         let known = restored.clone().unwrap_or_default();
-        let coordinator = Coordinator::new(me, settings.rules.interval, &settings.prefix, known, now);
+        let mut coordinator = Coordinator::new(me, settings.rules.interval, &settings.prefix, known, now);
+        let aux_state_writes = AuxStateWrites::restore(aux_states, coordinator.aux_states());
         let dispatcher = Dispatcher::new(mode, shared, &settings.prefix);
         let mut pipeline = Pipeline::new(settings);
         pipeline.planned_grace = config.planned_grace;
@@ -183,7 +185,7 @@ impl Daemon {
             coordinator,
             dispatcher,
             persistence: Persistence::new(persistent),
-            aux_state_writes: AuxStateWrites::default(),
+            aux_state_writes,
             timeout,
             phase: Phase::Idle(now),
             opened: now,
@@ -191,16 +193,15 @@ impl Daemon {
             last: None,
             follow_up_pending: false,
             was_active: false,
-            status: None,
             loss_counters: LossCounters::default(),
             changed: false,
-            is_inventory_unsaved: false,
             peer_limit,
             subscribes_to_all: false,
             farewell_sent: false,
             status_history: StatusHistory::new(now),
-            incident_log: IncidentLog::default(),
-            kept_runs: KeptRuns::default(),
+            history: KeptHistory::default(),
+            inventory: KeptInventory::default(),
+            runs: KeptRuns::default(),
             summaries: ListedSummaries::default(),
             rejection: None,
             lines: Vec::new(),
@@ -208,7 +209,6 @@ impl Daemon {
         if let Some(state) = restored {
             daemon.restore(state, now);
         }
-        daemon.restore_aux_states(aux_states);
         daemon
     }
 
@@ -259,7 +259,7 @@ impl Daemon {
 
     /// The version of the replicated state that this watcher holds.
     #[cfg(test)]
-    pub(crate) fn version(&self) -> Option<&StateVersion> {
+    pub(crate) fn version(&self) -> Option<&crate::publish::replicated_state::StateVersion> {
         self.coordinator.version()
     }
 
@@ -284,9 +284,8 @@ impl Daemon {
         let mut effects = Vec::new();
         self.handle_wake(wake, now, &mut effects);
         self.advance(now, &mut effects);
-        let mut all = Vec::new();
-        self.advance_inventory(now, &mut all);
-        self.save_aux_states(now, &mut all);
+        let mut all = self.advance_inventory(now);
+        self.aux_state_writes.start(self.coordinator.aux_states(), self.phase, now, &mut all);
         all.extend(effects.into_iter().chain(self.lines.drain(..).map(Effect::Log)));
         all
     }
@@ -334,12 +333,25 @@ impl Daemon {
             Wake::Lost(totals) => {
                 totals.into_iter().for_each(|(kind, total)| self.loss_counters.raise(kind, total));
             }
-            Wake::AssetsRefreshed(result) => self.handle_refresh(*result, now),
-            Wake::HealthChecked(answers) => self.handle_health_checks(answers, now),
+            Wake::AssetsRefreshed(result) => {
+                let has_news =
+                    inventory::record_refresh(self.pipeline.keeper(), *result, &mut self.lines, now);
+                if has_news && self.pipeline.alert_table().active().next().is_some() {
+                    self.bring_forward(self.opened.plus(EPOCHS_APART_MIN), now);
+                }
+            }
+            Wake::HealthChecked(answers) => {
+                inventory::record_health_checks(self.pipeline.keeper(), answers, &mut self.lines, now)
+            }
             Wake::GateReported(report) => self.pipeline.gate_reports.record(report, now),
             Wake::CredentialsRejected(rejection) => self.rejection = rejection,
             Wake::MalformedRequests(total) => self.loss_counters.malformed_requests = total,
-            Wake::AuxStateSaved(aux_state, result) => self.aux_state_saved(aux_state, result, now),
+            Wake::AuxStateSaved(aux_state, result) => self.lines.extend(self.aux_state_writes.ended(
+                self.coordinator.aux_states(),
+                aux_state,
+                result,
+                now,
+            )),
             Wake::Shutdown => {
                 if !matches!(self.phase, Phase::ShuttingDown(_)) {
                     self.phase = Phase::ShuttingDown(now.plus(SHUTDOWN_MAX));
@@ -400,7 +412,7 @@ impl Daemon {
         self.last = None;
         let mut step = self.pipeline.step(&gathered);
         self.lines.extend(self.pipeline.history().retirement_log());
-        self.log_status(&step);
+        self.status_history.log(&step, &mut self.lines);
         self.count_losses(&gathered);
         self.status_history.record(&step.view);
         let events = std::mem::take(&mut step.events);
@@ -461,6 +473,37 @@ impl Daemon {
         self.enqueue(events, now, effects);
     }
 
+    /// Passes the polling connection's events to the dispatcher and the coordinator.
+    fn receive_link_news(&mut self, news: &[LinkNews], now: Stamp) {
+        for news in news {
+            self.dispatcher.receive_link_news(news, now, &mut self.lines);
+            self.coordinator.receive_link_news(news, &mut self.lines);
+        }
+    }
+
+    /// Counts an epoch's dropped and unreadable replies, and copies in the loss totals from other components.
+    fn count_losses(&mut self, gathered: &EpochData) {
+        let counts = gathered.counts;
+        let full = u64::from(gathered.ended == Ended::Full);
+        self.loss_counters.add(LossKind::Replies, counts.dropped + counts.announcements_dropped + full);
+        self.loss_counters.add(LossKind::Unreadable, counts.rejected);
+        self.loss_counters.raise(LossKind::Alerts, self.pipeline.alert_table().overflow());
+        self.loss_counters.raise(LossKind::Shortened, self.dispatcher.shortened());
+        self.loss_counters.raise(LossKind::Disbelieved, self.coordinator.refused());
+        self.loss_counters.raise(LossKind::SavedEntries, self.pipeline.rejected_entries());
+    }
+
+    /// The number of watcher messages and service requests that were invalid, were rejected or got no
+    /// response.
+    fn refused(&self) -> u64 {
+        let outside =
+            self.loss_counters.total(LossKind::PeerMessages) + self.loss_counters.total(LossKind::Requests);
+        self.coordinator
+            .refused()
+            .saturating_add(outside)
+            .saturating_add(self.loss_counters.malformed_requests)
+    }
+
     /// Puts new events into the outbox.
     fn enqueue(&mut self, events: Vec<Outgoing>, now: Stamp, effects: &mut Vec<Effect>) {
         for outgoing in events {
@@ -504,7 +547,8 @@ impl Daemon {
             if let Some((history, at)) = self.coordinator.take_inherited(now) {
                 self.pipeline.inherit(history, at);
             }
-            self.restore_runs(now);
+            let documents = &mut AuxDocuments { coordinator: &mut self.coordinator, lines: &mut self.lines };
+            self.runs.restore(self.pipeline.history(), documents, now);
             let plan = self.pipeline.plan(self.number, now, self.timeout);
             self.phase = Phase::Gathering(now, plan.patience);
             effects.push(Effect::OpenEpoch(plan));
@@ -531,10 +575,8 @@ impl Daemon {
 
     /// Updates the replicated state if anything has changed, and requests a write of the state file.
     fn keep(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
-        self.keep_history(now);
-        self.confirm_shared_runs(now);
+        self.keep_aux_states(now);
         if std::mem::take(&mut self.changed) {
-            self.keep_runs(now);
             let mut state = self.pipeline.replicated_state(self.dispatcher.outbox.iter());
             let others = self.coordinator.watchers() > 1;
             state.history = (others && self.is_active(now)).then(|| self.pipeline.saved_history(now));
@@ -546,6 +588,30 @@ impl Daemon {
             effects.push(Effect::Save(Box::new(self.coordinator.to_be_saved().clone())));
         }
         self.persistence.advance(now, &mut self.lines);
+    }
+
+    /// Updates the incident history and the restart records.
+    fn keep_aux_states(&mut self, now: Stamp) {
+        let (is_active, is_reserve) = (self.is_active(now), self.role() == Role::Reserve);
+        let has_replies = self.current(now).is_some_and(|step| step.view.epoch.informative);
+        let documents = &mut AuxDocuments { coordinator: &mut self.coordinator, lines: &mut self.lines };
+        let outbox = self.changed.then_some(&self.dispatcher.outbox);
+        let alerts = (self.changed && is_active).then_some(self.pipeline.alert_table());
+        self.history.update(outbox, alerts, documents, now);
+        if is_reserve {
+            self.runs.confirm_shared(documents, now);
+        }
+        if self.changed {
+            let is_stopped = matches!(self.phase, Phase::ShuttingDown(_));
+            self.runs.keep(self.pipeline.history(), has_replies, is_stopped, documents, now);
+        }
+    }
+
+    fn advance_inventory(&mut self, now: Stamp) -> Vec<Effect> {
+        let (is_active, is_current) = (self.is_active(now), self.current(now).is_some());
+        let view = self.last.as_ref().filter(|_| is_current).map(|step| &step.view);
+        let documents = &mut AuxDocuments { coordinator: &mut self.coordinator, lines: &mut self.lines };
+        self.inventory.advance(self.pipeline.keeper(), view, is_active, documents, now)
     }
 
     fn send_to_peers(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
@@ -574,8 +640,9 @@ impl Daemon {
             effects.push(Effect::SendToPeers(vec![self.coordinator.farewell(now)]));
             return;
         }
-        let saved =
-            self.persistence.is_failing() || (self.persistence.is_safe() && self.has_saved_aux_states(now));
+        let saved = self.persistence.is_failing()
+            || (self.persistence.is_safe()
+                && self.aux_state_writes.are_done(self.coordinator.aux_states(), self.phase, now));
         let done = self.farewell_sent && self.coordinator.is_idle() && saved;
         if done || now.has_reached(until) {
             let waiting = self.dispatcher.outbox.waiting();

@@ -9,23 +9,26 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use super::{AuxState, Daemon, Effect, Line, Phase, SHUTDOWN_MAX};
+use super::coordinator::Coordinator;
+use super::{AuxState, Effect, Phase, SHUTDOWN_MAX};
+use crate::base::log::Line;
 use crate::base::name::parser_error;
 use crate::base::stamp::Stamp;
-use crate::watcher::election::AUX_STATE_BYTES_MAX;
+use crate::watcher::election::{AUX_STATE_BYTES_MAX, AuxStates};
 
 /// The content of each auxiliary file (inventory, incident history, restart records) at startup; `None` if
 /// the file was missing or unreadable.
 pub(crate) type AuxStateContents = BTreeMap<AuxState, Option<Arc<RawValue>>>;
 
 /// The write status of each auxiliary state that has a file.
-pub(super) type AuxStateWrites = BTreeMap<AuxState, Write>;
+#[derive(Clone, Debug)]
+pub(super) struct AuxStateWrites(BTreeMap<AuxState, Write>);
 
 /// How long to wait before retrying a failed write of an auxiliary state's file.
 const BACKOFF: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Write {
+struct Write {
     is_running: bool,
     /// When the last write failed. A successful write clears this.
     failed: Option<Stamp>,
@@ -41,28 +44,24 @@ impl Write {
     }
 }
 
-impl Daemon {
-    pub(super) fn restore_aux_states(&mut self, contents: AuxStateContents) {
-        for (aux_state, content) in contents {
-            self.aux_state_writes.insert(aux_state, Write::default());
-            match content {
-                Some(content) => self.coordinator.aux_states().restore(aux_state, content),
-                None => self.coordinator.aux_states().has_lost_file = true,
-            }
-        }
-    }
+/// Converts the auxiliary states from and to JSON, and logs what cannot be converted.
+pub(super) struct AuxDocuments<'a> {
+    pub(super) coordinator: &'a mut Coordinator,
+    pub(super) lines: &'a mut Vec<Line>,
+}
 
+impl AuxDocuments<'_> {
     /// Stores `document` as the new inventory, incident history or restart records, as selected by
     /// `aux_state`. It will be written to its file and, if this watcher is active, sent to the other
     /// watchers.
-    pub(super) fn keep_aux_state(&mut self, aux_state: AuxState, document: &impl Serialize) {
+    pub(super) fn keep(&mut self, aux_state: AuxState, document: &impl Serialize) {
         if let Some(content) = self.encode(aux_state, document) {
             self.coordinator.keep_aux_state(aux_state, content);
         }
     }
 
-    /// Like [`Self::keep_aux_state`], but only writes the file.
-    pub(super) fn save_aux_state(&mut self, aux_state: AuxState, document: &impl Serialize) {
+    /// Like [`Self::keep`], but only writes the file.
+    pub(super) fn save(&mut self, aux_state: AuxState, document: &impl Serialize) {
         if let Some(content) = self.encode(aux_state, document) {
             self.coordinator.aux_states().refresh(aux_state, content);
         }
@@ -82,7 +81,7 @@ impl Daemon {
 
     /// Parses the inventory, incident history or restart records, if a new copy has been loaded from disk or
     /// received from another watcher since the last call.
-    pub(super) fn take_aux_state<T: DeserializeOwned>(&mut self, aux_state: AuxState) -> Option<T> {
+    pub(super) fn take<T: DeserializeOwned>(&mut self, aux_state: AuxState) -> Option<T> {
         let content = self.coordinator.aux_states().take_unread(aux_state)?;
         let read = serde_json::from_str(content.get());
         if let Err(error) = &read {
@@ -91,34 +90,56 @@ impl Daemon {
         }
         read.ok()
     }
+}
 
-    pub(super) fn save_aux_states(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
-        for (aux_state, write) in
-            self.aux_state_writes.iter_mut().filter(|(_, write)| write.may_start(self.phase, now))
-        {
-            if let Some(content) = self.coordinator.aux_states().take_unsaved(*aux_state) {
+impl AuxStateWrites {
+    /// Puts the contents of the files into `states`.
+    pub(super) fn restore(contents: AuxStateContents, states: &mut AuxStates) -> Self {
+        let writes = Self(contents.keys().map(|aux_state| (*aux_state, Write::default())).collect());
+        for (aux_state, content) in contents {
+            match content {
+                Some(content) => states.restore(aux_state, content),
+                None => states.has_lost_file = true,
+            }
+        }
+        writes
+    }
+
+    /// Starts the writes that are due.
+    pub(super) fn start(
+        &mut self,
+        states: &mut AuxStates,
+        phase: Phase,
+        now: Stamp,
+        effects: &mut Vec<Effect>,
+    ) {
+        for (aux_state, write) in self.0.iter_mut().filter(|(_, write)| write.may_start(phase, now)) {
+            if let Some(content) = states.take_unsaved(*aux_state) {
                 write.is_running = true;
                 effects.push(Effect::SaveAuxState(*aux_state, content));
             }
         }
     }
 
-    pub(super) fn aux_state_saved(&mut self, aux_state: AuxState, result: Result<(), String>, now: Stamp) {
+    /// Records the result of a write. Returns a warning for the first failure in a row.
+    pub(super) fn ended(
+        &mut self,
+        states: &mut AuxStates,
+        aux_state: AuxState,
+        result: Result<(), String>,
+        now: Stamp,
+    ) -> Option<Line> {
         let write = Write { is_running: false, failed: result.is_err().then_some(now) };
-        let before = self.aux_state_writes.insert(aux_state, write).unwrap_or_default();
-        if let Err(why) = result {
-            self.coordinator.aux_states().mark_unsaved(aux_state);
-            if before.failed.is_none() {
-                self.lines.push(Line::warn(format!("cannot save the {}: {why}", aux_state.name())));
-            }
-        }
+        let before = self.0.insert(aux_state, write).unwrap_or_default();
+        let why = result.err()?;
+        states.mark_unsaved(aux_state);
+        before.failed.is_none().then(|| Line::warn(format!("cannot save the {}: {why}", aux_state.name())))
     }
 
-    /// Whether no write of the inventory, incident history or restart records is running or due.
-    pub(super) fn has_saved_aux_states(&mut self, now: Stamp) -> bool {
-        let aux_states = self.coordinator.aux_states();
-        self.aux_state_writes.iter().all(|(aux_state, write)| {
-            !(write.is_running || (write.may_start(self.phase, now) && aux_states.is_unsaved(*aux_state)))
+    /// Whether no write is running or due.
+    pub(super) fn are_done(&self, states: &AuxStates, phase: Phase, now: Stamp) -> bool {
+        self.0.iter().all(|(aux_state, write)| {
+            !(write.is_running || (write.may_start(phase, now) && states.is_unsaved(*aux_state)))
         })
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use serde_json::value::RawValue;
 
-use super::Daemon;
-use super::effect::{Line, LinkNews};
+use super::effect::LinkNews;
+use crate::base::log::Line;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::observe::view::{HistoryTimes, SavedHistory};
@@ -453,16 +453,6 @@ impl Coordinator {
     pub(super) fn farewell(&mut self, now: Stamp) -> PeerMessage {
         self.batches_in_flight += 1;
         self.election.farewell(now)
-    }
-}
-
-impl Daemon {
-    /// Passes the polling connection's events to the dispatcher and the coordinator.
-    pub(super) fn receive_link_news(&mut self, news: &[LinkNews], now: Stamp) {
-        for news in news {
-            self.dispatcher.receive_link_news(news, now, &mut self.lines);
-            self.coordinator.receive_link_news(news, &mut self.lines);
-        }
     }
 }
 

@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use super::effect::{AlertLink, DeliveryReport, Effect, Line, LinkNews, Order, Published, Stored};
+use super::effect::{AlertLink, DeliveryReport, Effect, LinkNews, Order, Published, Stored};
+use crate::base::log::Line;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::message::Heartbeat;

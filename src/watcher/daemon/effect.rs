@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::value::RawValue;
 
 use super::loss_counters::LossKind;
-pub(crate) use crate::base::log::{Level, Line};
+use crate::base::log::Line;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;

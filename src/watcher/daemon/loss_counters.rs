@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Daemon;
 use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Ended, EpochData};
@@ -198,31 +197,6 @@ impl LossCounters {
             lines.push(Line::warn(format!("{what} ({more} more, {total} in total)")).hint(hint));
             (count.logged, count.logged_at) = (total, Some(now));
         }
-    }
-}
-
-impl Daemon {
-    /// Counts an epoch's dropped and unreadable replies, and copies in the loss totals from other components.
-    pub(super) fn count_losses(&mut self, gathered: &EpochData) {
-        let counts = gathered.counts;
-        let full = u64::from(gathered.ended == Ended::Full);
-        self.loss_counters.add(LossKind::Replies, counts.dropped + counts.announcements_dropped + full);
-        self.loss_counters.add(LossKind::Unreadable, counts.rejected);
-        self.loss_counters.raise(LossKind::Alerts, self.pipeline.alert_table().overflow());
-        self.loss_counters.raise(LossKind::Shortened, self.dispatcher.shortened());
-        self.loss_counters.raise(LossKind::Disbelieved, self.coordinator.refused());
-        self.loss_counters.raise(LossKind::SavedEntries, self.pipeline.rejected_entries());
-    }
-
-    /// The number of watcher messages and service requests that were invalid, were rejected or got no
-    /// response.
-    pub(super) fn refused(&self) -> u64 {
-        let outside =
-            self.loss_counters.total(LossKind::PeerMessages) + self.loss_counters.total(LossKind::Requests);
-        self.coordinator
-            .refused()
-            .saturating_add(outside)
-            .saturating_add(self.loss_counters.malformed_requests)
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::effect::Line;
+use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 
 /// The longest time that publishing waits for the state file to be written.

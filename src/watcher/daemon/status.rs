@@ -1,11 +1,11 @@
-//! Builds a watcher's status, metrics and health information.
+//! What the shell reads from a daemon: its status, metrics, health and history. None of it changes the daemon.
 
 use std::time::Duration;
 
-use super::Daemon;
-use super::effect::Line;
 use super::loss_counters::LossKind;
-use crate::base::stamp::Stamp;
+use super::{Daemon, Phase, Progress};
+use crate::base::log::Line;
+use crate::base::stamp::{Stamp, millis};
 use crate::message::Status;
 use crate::observe::view::ClusterView;
 use crate::pipeline::Step;
@@ -13,6 +13,7 @@ use crate::present::assessment::{Assessment, reasons};
 use crate::present::status::numbers::{LeaderChanges, Numbers, Seen};
 use crate::present::status::vitals::Vitals;
 use crate::present::status::{Limits, PublishingStatus, RecentEvents, StatusContext, SystemStatus, Totals};
+use crate::publish::history::{HistoryQuery, HistoryReply, InvalidTime};
 use crate::watcher::election::Role;
 
 /// A poll result is shown as current for this long, or for four poll intervals if that is longer. Heartbeats
@@ -36,6 +37,8 @@ pub(super) struct StatusHistory {
     /// When the last complete epoch ended.
     complete: Option<Stamp>,
     leaders: LeaderChanges,
+    /// The system's status when it was last logged.
+    logged: Option<Status>,
 }
 
 impl StatusHistory {
@@ -47,7 +50,31 @@ impl StatusHistory {
             took: Duration::ZERO,
             complete: None,
             leaders: LeaderChanges::default(),
+            logged: None,
         }
+    }
+
+    /// Logs the system's overall status if it has changed, unless alert events from the same poll already
+    /// report the change.
+    pub(super) fn log(&mut self, Step { view, heartbeat, events, .. }: &Step, lines: &mut Vec<Line>) {
+        let (status, summary, reported) = (heartbeat.status, heartbeat.summary.as_str(), !events.is_empty());
+        if view.epoch.is_complete() && view.groups.is_empty() && self.logged != Some(Status::Unknown) {
+            self.logged = Some(Status::Unknown);
+            lines.push(Line::warn(format!("nothing to watch: {}", reasons::no_group(view))).hint(NO_GROUP));
+        }
+        // Log an unknown status only at debug level, because the I/O layer, which owns the connection, logs
+        // the reason.
+        if status == Status::Unknown {
+            lines.push(Line::debug(summary));
+            return;
+        }
+        let line = match self.logged.replace(status) {
+            _ if reported => Line::debug(summary),
+            Some(before) if before == status => Line::debug(summary),
+            _ if status == Status::Ok => Line::info(summary),
+            _ => Line::warn(summary),
+        };
+        lines.push(line);
     }
 
     /// Adds the results of an epoch.
@@ -62,30 +89,6 @@ impl StatusHistory {
 }
 
 impl Daemon {
-    /// Logs the system's overall status if it has changed, unless alert events from the same poll already
-    /// report the change.
-    pub(super) fn log_status(&mut self, Step { view, heartbeat, events, .. }: &Step) {
-        let (status, summary, reported) = (heartbeat.status, heartbeat.summary.as_str(), !events.is_empty());
-        if view.epoch.is_complete() && view.groups.is_empty() && self.status != Some(Status::Unknown) {
-            self.status = Some(Status::Unknown);
-            self.lines
-                .push(Line::warn(format!("nothing to watch: {}", reasons::no_group(view))).hint(NO_GROUP));
-        }
-        // Log an unknown status only at debug level, because the I/O layer, which owns the connection, logs
-        // the reason.
-        if status == Status::Unknown {
-            self.lines.push(Line::debug(summary));
-            return;
-        }
-        let line = match self.status.replace(status) {
-            _ if reported => Line::debug(summary),
-            Some(before) if before == status => Line::debug(summary),
-            _ if status == Status::Ok => Line::info(summary),
-            _ => Line::warn(summary),
-        };
-        self.lines.push(line);
-    }
-
     fn assessment(&self, now: Stamp) -> Option<Assessment<'_>> {
         Some(Assessment::new(self.current(now)?, self.pipeline.alert_table()))
     }
@@ -132,6 +135,38 @@ impl Daemon {
             follows: matches!(self.role(), Role::Standby | Role::Reserve),
             stuck: self.is_stuck(now),
         }
+    }
+
+    /// Returns this watcher's readiness and status line, for the service manager.
+    pub(crate) fn progress(&self, now: Stamp) -> Progress {
+        let vitals = self.vitals(now);
+        let role = self.role();
+        let seen = self.last().map(|step| step.heartbeat.summary.as_str());
+        let status = match (role, seen) {
+            (Role::Reserve, _) => "in reserve: another watcher is active".to_owned(),
+            (Role::Standby, Some(seen)) => format!("standby; {seen}"),
+            (Role::Joining | Role::Candidate | Role::Active, Some(seen)) => seen.to_owned(),
+            (Role::Standby | Role::Joining | Role::Candidate | Role::Active, None) => {
+                "connected, waiting for the first poll".to_owned()
+            }
+        };
+        Progress {
+            ready: vitals.complete.is_some() || vitals.follows,
+            works: !vitals.stuck,
+            stopping: matches!(self.phase, Phase::ShuttingDown(_)),
+            status,
+        }
+    }
+
+    /// Returns the incidents that a query asks for, as many as fit into `limit` bytes of JSON.
+    pub(crate) fn history(
+        &self,
+        query: &HistoryQuery,
+        limit: usize,
+        now: Stamp,
+    ) -> Result<HistoryReply, InvalidTime> {
+        let reply = self.history.log.reply_to(query, limit, self.pipeline.system(), now)?;
+        Ok(HistoryReply { interval_ms: Some(millis(self.pipeline.interval())), ..reply })
     }
 
     fn status_context<'a>(&'a self, login: &'a str, limits: Limits) -> StatusContext<'a> {

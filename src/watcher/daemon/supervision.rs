@@ -8,7 +8,6 @@
 
 use std::time::Duration;
 
-use super::{Daemon, Phase};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::watcher::election::Role;
@@ -42,29 +41,6 @@ impl Progress {
     pub(crate) fn connecting() -> Self {
         let status = "connecting to NATS (see the log for errors)".to_owned();
         Self { ready: false, works: true, stopping: false, status }
-    }
-}
-
-impl Daemon {
-    /// Returns this watcher's readiness and status line, for the service manager.
-    pub(crate) fn progress(&self, now: Stamp) -> Progress {
-        let vitals = self.vitals(now);
-        let role = self.role();
-        let seen = self.last().map(|step| step.heartbeat.summary.as_str());
-        let status = match (role, seen) {
-            (Role::Reserve, _) => "in reserve: another watcher is active".to_owned(),
-            (Role::Standby, Some(seen)) => format!("standby; {seen}"),
-            (Role::Joining | Role::Candidate | Role::Active, Some(seen)) => seen.to_owned(),
-            (Role::Standby | Role::Joining | Role::Candidate | Role::Active, None) => {
-                "connected, waiting for the first poll".to_owned()
-            }
-        };
-        Progress {
-            ready: vitals.complete.is_some() || vitals.follows,
-            works: !vitals.stuck,
-            stopping: matches!(self.phase, Phase::ShuttingDown(_)),
-            status,
-        }
     }
 }
 
