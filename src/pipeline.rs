@@ -4,6 +4,9 @@
 //! time from its input. A *step* is the result of one epoch. A *follow-up* is a batch of `HEALTHZ` and
 //! `RAFTZ` requests that is sent between polls.
 
+mod follow_up;
+mod step;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -15,32 +18,24 @@ use crate::decide::alert::{
     Alert, AlertRules, AlertTable, EpochCoverage, Identity, SavedAlert, SubjectInfo, Transition,
 };
 use crate::decide::cadence::Cadence;
-use crate::decide::check::{self, Check, Finding, KnownAlerts, Verdict};
-use crate::decide::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
+use crate::decide::check::{self, Finding, KnownAlerts, Verdict};
+use crate::decide::diagnosis::{self, Replies};
 use crate::decide::health_requests::HealthRequests;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
 use crate::decide::leader_views;
-use crate::decide::lost_data::describe_doubt;
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_explanations::WatcherExplanations;
-use crate::decide::watcher_report::KnownGroup;
-use crate::message::{CauseKind, Heartbeat, Monitor, Reason, State};
+use crate::message::{Heartbeat, Monitor, Reason, State};
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::LastGateReports;
-use crate::observe::inventory::{Doubt, Inventories, is_too_large};
-use crate::observe::view::{
-    self, AlertedGroup, ClusterView, History, HistoryTimes, RemarkKind, RemarkScope, SavedHistory,
-};
-use crate::observe::wire::has_raftz;
+use crate::observe::inventory::Inventories;
+use crate::observe::view::{self, AlertedGroup, ClusterView, History, HistoryTimes, SavedHistory};
 use crate::publish::event::{self, EventContext, Outgoing};
 use crate::publish::replicated_state::ReplicatedState;
 use crate::publish::system::{KnownSystem, SystemId};
-
-/// One batch of follow-up `HEALTHZ` and `RAFTZ` requests covers at most this many alerts.
-const FOLLOW_UP_ALERTS_MAX: usize = 16;
-/// How often `RAFTZ` is requested to check whether the peers still see a leader that we cannot reach. A
-/// leader that has lost its majority steps down within 20 s (nats-server, `server/raft.go`).
-const HIDDEN_LEADER_REQUEST_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) use follow_up::FollowUp;
+use follow_up::FollowUps;
+pub use step::Step;
 
 /// The fixed settings of a pipeline.
 #[derive(Clone, Debug)]
@@ -89,9 +84,7 @@ pub struct Pipeline {
     /// Whether resolutions are held back, because another watcher may already have published them.
     pub(crate) holds_recoveries: bool,
     rejected_entries: u64,
-    /// When `RAFTZ` was last requested to check whether the peers still see a leader that we cannot reach.
-    hidden_leader_requested_at: Option<Stamp>,
-    health_requests: HealthRequests,
+    follow_ups: FollowUps,
 }
 
 impl Pipeline {
@@ -189,8 +182,7 @@ impl Pipeline {
             has_taken_over: false,
             holds_recoveries: false,
             rejected_entries: 0,
-            hidden_leader_requested_at: None,
-            health_requests: HealthRequests::default(),
+            follow_ups: FollowUps::default(),
         }
     }
 
@@ -218,7 +210,7 @@ impl Pipeline {
         if active && self.standby {
             // Reset the backoff of health requests, because the previous active watcher may know of a write
             // error that occurred after our last health request.
-            self.health_requests = HealthRequests::default();
+            self.follow_ups.health_requests = HealthRequests::default();
             self.has_taken_over = true;
         }
         self.standby = !active;
@@ -529,42 +521,13 @@ impl Pipeline {
     /// Returns the `HEALTHZ` and `RAFTZ` requests that may explain the open alerts; `None` if there are none.
     /// Each request is sent once, and requests over the limit are returned after the next step.
     pub(crate) fn follow_ups(&mut self, step: &Step) -> Option<FollowUp> {
-        if self.standby {
-            return None;
-        }
-        let mut follow_up = FollowUp { answering: step.view.servers.len(), ..FollowUp::default() };
-        for finding in &step.findings {
-            let Some(alert) = self.alert_table.open_question(finding) else { continue };
-            let Some(group) = step.view.group(&finding.group) else {
-                continue;
-            };
-            let questions = diagnosis::questions(finding, group, alert.state == State::Firing);
-            let all: BTreeSet<_> =
-                follow_up.questions.iter().cloned().chain(questions.iter().cloned()).collect();
-            if questions.is_empty()
-                || all.len() > QUESTIONS_MAX
-                || follow_up.about.len() >= FOLLOW_UP_ALERTS_MAX
-            {
-                continue;
-            }
-            follow_up.questions = all;
-            follow_up.groups.extend(alert.identity.peer.is_none().then(|| finding.group.clone()));
-            follow_up.about.push((alert.identity.clone(), alert.since));
-            self.alert_table.followed_up(finding);
-        }
-        self.ask_about_hidden_leaders(step, &mut follow_up);
-        (!follow_up.questions.is_empty()).then_some(follow_up)
+        if self.standby { None } else { self.follow_ups.for_alerts(step, &mut self.alert_table) }
     }
 
     /// Returns the health requests that are due. A standby sends them too, so that it already knows of a
     /// write error when it takes over.
     pub(crate) fn health_requests(&mut self, step: &Step) -> Option<FollowUp> {
-        let questions = self.health_requests.due(&step.view, &step.findings);
-        (!questions.is_empty()).then(|| {
-            let answering =
-                step.view.servers.iter().filter(|server| has_raftz(server.version.as_str())).count();
-            FollowUp { questions, answering, ..FollowUp::default() }
-        })
+        self.follow_ups.for_health(step)
     }
 
     /// Returns the `HEALTHZ` and `RAFTZ` requests to send after a poll. Requests that diagnose an alert take
@@ -583,30 +546,6 @@ impl Pipeline {
         has_changed
     }
 
-    /// Periodically requests `RAFTZ` while a group's leader is unreachable from metawatch. The followers may
-    /// lose that leader too, and no other reply shows it.
-    fn ask_about_hidden_leaders(&mut self, step: &Step, follow_up: &mut FollowUp) {
-        let is_hidden = |finding: &&Finding| {
-            finding.peer.is_none()
-                && finding.verdict == Verdict::Suspect
-                && finding.cause() == Some(CauseKind::HiddenFromUs)
-        };
-        let mut hidden =
-            step.findings.iter().filter(is_hidden).map(|finding| finding.group.clone()).peekable();
-        if hidden.peek().is_none() {
-            self.hidden_leader_requested_at = None;
-            return;
-        }
-        let now = step.view.epoch.closed;
-        // `RAFTZ` was already requested when the alert opened, so the first call only starts the timer.
-        let asked_at = *self.hidden_leader_requested_at.get_or_insert(now);
-        if now.since(asked_at) >= HIDDEN_LEADER_REQUEST_INTERVAL {
-            self.hidden_leader_requested_at = Some(now);
-            follow_up.questions.insert(Question::Raft);
-            follow_up.groups.extend(hidden);
-        }
-    }
-
     /// Handles the replies to follow-up `HEALTHZ` and `RAFTZ` requests, and returns the resulting events.
     /// `step` is the latest step, which may be newer than the one that triggered the requests.
     pub(crate) fn answer(
@@ -617,7 +556,7 @@ impl Pipeline {
         now: Stamp,
     ) -> Vec<Outgoing> {
         self.learned = self.record_meta_health(replies);
-        self.health_requests.handle_responses(&follow_up.questions, replies, self.learned);
+        self.follow_ups.health_requests.handle_responses(&follow_up.questions, replies, self.learned);
         if self.standby {
             return Vec::new();
         }
@@ -644,86 +583,6 @@ impl Pipeline {
         }
         self.events(&step.view, &step.findings, &transitions, now)
     }
-}
-
-/// The result of one epoch. Every output is made from it.
-#[derive(Clone, Debug)]
-pub struct Step {
-    /// The state of all servers and meta groups, merged from the poll's replies.
-    pub(crate) view: ClusterView,
-    /// The findings of the checks.
-    pub(crate) findings: Vec<Finding>,
-    /// The checks that were evaluated.
-    pub(crate) checks: Vec<&'static Check>,
-    /// The events to publish.
-    pub events: Vec<Outgoing>,
-    /// The heartbeat of this epoch.
-    pub heartbeat: Heartbeat,
-    /// When the next epoch should open, counted from the opening of this one.
-    pub(crate) next_in: Duration,
-    /// The impact on streams and consumers.
-    pub(crate) assets: AssetReports,
-    /// For CLI commands: the causes and advice that were adopted from a running watcher.
-    pub(crate) explanations: WatcherExplanations,
-    /// The name that the user gave to the system.
-    pub(crate) system_name: Option<String>,
-    /// For how long an announced stop is only a warning.
-    pub(crate) planned_grace: Option<Duration>,
-    /// Whether the inventory is enabled.
-    pub(crate) keeps_inventory: bool,
-}
-
-impl Step {
-    /// Whether there is evidence of any fault.
-    pub(crate) fn has_problem(&self) -> bool {
-        self.findings.iter().any(|finding| finding.verdict.is_bad())
-    }
-
-    /// Returns the meta groups as a watcher reports them to commands.
-    pub(crate) fn known_groups(&self) -> Vec<KnownGroup> {
-        let view = &self.view;
-        KnownGroup::all_of(view, (self.keeps_inventory && !is_too_large(view)).then_some(&self.assets))
-    }
-
-    /// Adds a warning for each group whose servers may be about to delete their streams as orphans. Without a leader,
-    /// they delete nothing, and must be started instead.
-    pub(crate) fn warn_of_orphans(&mut self, inventories: &Inventories) {
-        let now_ns = self.view.epoch.closed.wall_ns();
-        for (key, inventory) in inventories {
-            let Some(group) = self.view.group(key).filter(|group| group.led) else { continue };
-            if inventory.doubt(group, now_ns) == Some(Doubt::Orphans) {
-                let text = describe_doubt(Doubt::Orphans, group);
-                self.view.remarks.add(RemarkKind::Warning, RemarkScope::Group(key.clone()), text);
-            }
-        }
-    }
-
-    /// Adds a warning or note about the whole system.
-    pub(crate) fn remark(&mut self, kind: RemarkKind, text: String) {
-        self.view.remarks.add(kind, RemarkScope::System, text);
-    }
-
-    /// Replaces the causes in this poll's findings with those of a running watcher's matching alerts.
-    pub(crate) fn adopt_causes(&mut self, alerts: &[OpenAlert], rules: &Rules) {
-        let Self { view, findings, .. } = self;
-        self.explanations =
-            WatcherExplanations::adopt(alerts, view, rules, self.planned_grace.is_some(), findings);
-    }
-}
-
-/// Follow-up `HEALTHZ` and `RAFTZ` requests to send to the servers after the alerts are published.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct FollowUp {
-    /// The alerts that the requests are about, and when each of them began.
-    pub(crate) about: Vec<(Identity, Stamp)>,
-    /// The meta groups whose `RAFTZ` replies are also used for group-wide facts, such as whether the peers
-    /// still see their leader.
-    pub(crate) groups: BTreeSet<Name>,
-    /// The requests to send.
-    pub(crate) questions: BTreeSet<Question>,
-    /// How many servers responded in the last epoch, and so how many replies to expect to a broadcast
-    /// request.
-    pub(crate) answering: usize,
 }
 
 /// Looks up the name, domain and group size for an alert in the view.

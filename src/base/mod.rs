@@ -10,6 +10,7 @@ pub(crate) mod rare;
 pub(crate) mod rejection;
 pub(crate) mod rules;
 pub(crate) mod stamp;
+pub(crate) mod system_id;
 mod unknown;
 
 pub(crate) use unknown::if_known;

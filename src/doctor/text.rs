@@ -1,11 +1,7 @@
 //! Formats the results of `metawatch doctor` for a terminal with 80 columns.
 
-use std::collections::BTreeSet;
-
-use super::permission_fix::PermissionFix;
 pub(crate) use super::permission_fix::{JwtUser, Users};
-use super::rights::Right;
-use super::{Connection, DoctorReport, Grant, Item, Operation, Outcome};
+use super::{DoctorReport, Grant, Item, Outcome};
 use crate::base::name::ShortNames;
 use crate::present::text::style::{Style, Tone, width, wrapped};
 

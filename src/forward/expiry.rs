@@ -10,8 +10,8 @@ use super::systems::{SystemId, SystemState};
 use super::{Forward, OpenIncident};
 use crate::base::log::Line;
 use crate::base::stamp::Stamp;
+use crate::base::system_id::looks_generated;
 use crate::message::State;
-use crate::publish::system::looks_generated;
 
 /// A system that has been silent for this long while another still sends heartbeats is considered renamed or
 /// removed.

@@ -14,10 +14,10 @@ use super::silence_cause::SilenceCause;
 use crate::base::code;
 use crate::base::name::{printable, shortened};
 use crate::base::stamp::{Stamp, human_duration, parse_wall_ns};
+use crate::base::system_id::looks_generated;
 use crate::decide::check;
 use crate::message::{ActiveAlert, CauseKind, Event, Heartbeat, Reason, Severity, State};
 use crate::publish::event::summary_parts::{HEADLINE_MAX, SummaryParts, clipped};
-use crate::publish::system::looks_generated;
 
 const TEXT_MAX: usize = 8 << 10;
 

@@ -11,7 +11,6 @@ pub(crate) mod report;
 pub(crate) mod runbook;
 pub(crate) mod screen;
 pub(crate) mod status;
-#[cfg(feature = "shell")]
 pub(crate) mod status_document;
 pub(crate) mod stop_report;
 pub(crate) mod table;

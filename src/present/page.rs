@@ -22,17 +22,6 @@ const ALL_DOWN: &str = "<p>If no server is responding, read <code>metawatch expl
 /// The dimensions of the plain-text view that the status page shows when JavaScript is disabled.
 const SIZE: Size = Size { columns: 100, rows: 120 };
 
-/// Returns the document for `/status.json` and `/events`: one line, which is `null` if there is no status.
-pub(crate) fn document(status: Option<&SystemStatus>) -> String {
-    // Strings, numbers, lists and maps with string keys can always be serialized.
-    serde_json::to_string(&status).unwrap_or_else(|_| "null".to_owned())
-}
-
-/// Renders the status page as HTML.
-pub(crate) fn page(status: Option<&Arc<SystemStatus>>, version: &str, now_ns: i64) -> String {
-    render_html(&document(status.map(AsRef::as_ref)), &text(status, None, now_ns), None, version)
-}
-
 /// Returns the plain text that the status page shows when JavaScript is disabled.
 pub(super) fn text(status: Option<&Arc<SystemStatus>>, rejection: Option<Rejection>, now_ns: i64) -> String {
     let mut viewer = Viewer::default();
@@ -135,7 +124,7 @@ mod tests {
 
     #[test]
     fn initial_page_is_self_contained() {
-        let page = page(None, "1.0", 0);
+        let page = render_html("null", &text(None, None, 0), None, "1.0");
         assert!(page.contains(r#"<script type="application/json" id="status">null</script>"#));
         assert!(page.contains("waiting for the first poll"));
         let placeholders = ["{{style}}", "{{text}}", "{{status}}", "{{words}}", "{{script}}", "{{version}}"];

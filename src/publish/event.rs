@@ -3,6 +3,7 @@
 
 mod assets;
 mod build;
+mod counts;
 mod explain;
 pub(crate) mod heartbeat;
 pub(crate) mod snapshot;
@@ -16,13 +17,14 @@ use crate::message::{Advice, Cause, Event, Severity};
 pub(crate) use build::build;
 pub(crate) use build::{EventContext, event_group};
 pub(crate) use build::{event_epoch, evidence, opinion, page_summary};
+pub(crate) use counts::{
+    GROUPS_NAMED_MAX, PeerCounts, failures_survived, peers_online, peers_online_as_listed,
+    peers_online_briefly, sums, without_a_list,
+};
 pub(crate) use explain::explain_finding;
 pub(crate) use heartbeat::fit::fit_heartbeat;
 pub(crate) use snapshot::Snapshot;
-pub(crate) use summary::{GROUPS_NAMED_MAX, peers_online, sums, well, without_a_list};
-pub(crate) use summary::{
-    PeerCounts, failures_survived, group_headline, peers_online_as_listed, peers_online_briefly,
-};
+pub(crate) use summary::{group_headline, well};
 pub(crate) use truncate::{Fit, fit_to, header_bytes};
 
 /// The maximum size of an event as JSON, in bytes. A larger event has its lists truncated until it fits. An

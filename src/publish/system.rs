@@ -21,11 +21,11 @@ use sha2::{Digest, Sha256};
 
 use crate::base::name::{Name, base62};
 use crate::base::stamp::Stamp;
+use crate::base::system_id::{GENERATED_ID_LEN, looks_generated};
 use crate::observe::view::ClusterView;
 
 /// The maximum length of a system ID, in bytes.
 pub(crate) const SYSTEM_MAX: usize = 64;
-const GENERATED_ID_LEN: usize = 16;
 /// Without `--system`, heartbeats list alternative system IDs, each derived from one server's ID, for up to
 /// this many servers. If all state files are lost and the system ID changes, subscribers can still recognize
 /// the system as long as one of those servers keeps running.
@@ -82,14 +82,6 @@ impl fmt::Display for SystemId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
-}
-
-/// Whether a system ID looks generated rather than chosen with `--system`. A generated ID is not worth
-/// showing to users.
-pub(crate) fn looks_generated(id: &str) -> bool {
-    id.len() == GENERATED_ID_LEN
-        && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
-        && id.bytes().any(|byte| byte.is_ascii_uppercase())
 }
 
 /// What a watcher knows about the ID of its system.

@@ -26,8 +26,6 @@ use tokio::time::sleep;
 
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::stamp::Stamp;
-use crate::present::status::SystemStatus;
-use crate::present::status::numbers::Numbers;
 use crate::present::status::vitals::Vitals;
 use crate::present::status_document::StatusDocument;
 use crate::shell::clock::Clock;
@@ -60,6 +58,7 @@ pub(crate) struct HttpOptions {
 /// A running server. Dropping it stops the server.
 #[derive(Debug)]
 pub(crate) struct HttpServer {
+    #[cfg_attr(not(test), expect(dead_code, reason = "only tests listen on port 0"))]
     address: SocketAddr,
     snapshots: Option<watch::Sender<Arc<StatusSnapshot>>>,
     vitals: watch::Sender<Option<(Stamp, Vitals)>>,
@@ -105,13 +104,9 @@ impl HttpServer {
     }
 
     /// Returns the address that the server is listening on.
+    #[cfg(test)]
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
-    }
-
-    /// Replaces the status and the metrics that the server returns.
-    pub(crate) fn publish(&self, status: Option<SystemStatus>, numbers: Option<Numbers>) {
-        self.serve(StatusDocument { status, numbers, ..StatusDocument::default() });
     }
 
     pub(crate) fn serve(&self, document: StatusDocument) {

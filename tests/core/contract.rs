@@ -102,7 +102,7 @@ fn event_schema_matches_golden() {
 #[test]
 fn released_schema_rejects_invalid_events() {
     let kept = include_str!("../data/events/v1/meta_001-firing-observed.json");
-    for (field, wrong) in [("/cause/kind", json!("new")), ("/seq", json!(-1)), ("/group", Value::Null)] {
+    for (field, wrong) in [("/state", json!("new")), ("/seq", json!(-1)), ("/group", Value::Null)] {
         let mut event: Value = serde_json::from_str(kept).expect("JSON");
         *event.pointer_mut(field).expect("a field") = wrong;
         assert!(RELEASED.violation(&event).is_some(), "{field}");

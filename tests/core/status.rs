@@ -5,14 +5,18 @@ mod test_watcher;
 use std::sync::Arc;
 
 use crate::present::assessment::Status;
-use crate::present::page;
 use crate::present::report::selection::ChosenGroups;
 use crate::present::screen::{Key, Reaction, Size, Sort, Viewer, plain_line};
-use crate::present::status::Limits;
+use crate::present::status::{Limits, SystemStatus};
+use crate::present::status_document::StatusDocument;
 use crate::present::text::line::Line;
 use crate::simulation::model::{Group, ReplyMode, World};
 use crate::support::{Random, golden, path};
 pub(crate) use test_watcher::{TestWatcher, group};
+
+fn served(status: &SystemStatus) -> StatusDocument {
+    StatusDocument { status: Some(status.clone()), ..StatusDocument::default() }
+}
 
 /// Returns two healthy meta groups, one of them in a leaf node domain.
 pub(crate) fn healthy() -> World {
@@ -249,9 +253,9 @@ fn status_page_escapes_html() {
     test_watcher.watch(&world, 3);
     crash(&mut world, hostile[1]);
     test_watcher.watch(&world, 12);
-    let status = Arc::new(test_watcher.status());
-    let page = page::page(Some(&status), "0.1.0", test_watcher.wall_ns());
-    let empty = page::page(None, "0.1.0", 0);
+    let status = test_watcher.status();
+    let page = served(&status).page(test_watcher.wall_ns());
+    let empty = StatusDocument::default().page(0);
     for mark in ["<script", "</script", "<img", "<b>", "<i>", "<!--", "</noscript", "onerror=alert(1)>"] {
         assert_eq!(page.matches(mark).count(), empty.matches(mark).count(), "{mark}");
     }
@@ -260,7 +264,7 @@ fn status_page_escapes_html() {
     let (_, data) = page.split_once(r#"id="status">"#).expect("the data");
     let (data, _) = data.split_once("</script>").expect("its end");
     let read: serde_json::Value = serde_json::from_str(data).expect("JSON");
-    let document: serde_json::Value = serde_json::from_str(&page::document(Some(&status))).expect("JSON");
+    let document: serde_json::Value = serde_json::from_str(&served(&status).document()).expect("JSON");
     assert_eq!(read, document);
     assert!(read["incidents"][0]["advice"].to_string().contains("--context system"), "the login of the call");
 }
@@ -289,7 +293,7 @@ fn status_size_capped_for_10000_servers() {
     }
     test_watcher.watch(&world, 2);
     let status = test_watcher.status();
-    let document = page::document(Some(&status));
+    let document = served(&status).document();
     assert!(document.len() < 256 << 10, "{} bytes", document.len());
     assert_eq!((status.counts.groups, status.counts.peers, status.groups.len()), (2_000, 10_000, 40));
     assert!(status.groups.iter().all(|group| group.status == Status::Critical), "the worst come first");
@@ -308,7 +312,7 @@ fn recent_events_are_bounded() {
     let mut sizes = Vec::new();
     for _ in 0..14 {
         test_watcher.watch(&broken, 12);
-        sizes.push(page::document(Some(&test_watcher.status())).len());
+        sizes.push(served(&test_watcher.status()).document().len());
         test_watcher.watch(&intact, 130);
     }
     let status = test_watcher.status();

@@ -1,7 +1,7 @@
 //! Compares metawatch's output with the expected result, for outages that operators reported and similar
 //! ones. Each outage, with its input and its expected result, is a *case*.
 //!
-//! `tests/data/cases/README.md` explains the files. `CASE=name cargo test --test metawatch cases` runs only
+//! `tests/data/cases/README.md` explains the files. `CASE=name cargo test --lib outputs::cases` runs only
 //! the cases whose names contain `name`, and prints their events.
 
 mod expectations;

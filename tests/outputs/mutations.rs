@@ -1,7 +1,7 @@
 //! Randomly corrupts inputs that show an outage. Whatever is lost, duplicated, reordered or of the wrong
 //! type, nothing may panic and the status must not become OK.
 //!
-//! `MUTATION=seed cargo test --test metawatch -- --ignored mutations` repeats a run with that seed.
+//! `MUTATION=seed cargo test --lib -- --ignored mutations` repeats a run with that seed.
 
 mod damage;
 mod health;

@@ -27,6 +27,7 @@ pub(super) fn run(arguments: &[&str], input: &str) -> CommandOutput {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the exit code is the program's, not the test harness's")]
 fn child_runs_the_program() {
     if let Ok(arguments) = std::env::var(ARGUMENTS) {
         let arguments: Vec<String> = serde_json::from_str(&arguments).unwrap();

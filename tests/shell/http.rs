@@ -16,6 +16,7 @@ use crate::core::metrics::Samples;
 use crate::core::status::{TestWatcher, group, healthy};
 use crate::present::status::Limits;
 use crate::present::status::vitals::Vitals;
+use crate::present::status_document::StatusDocument;
 use crate::shell::http::{HttpOptions, HttpServer};
 use crate::simulation::model::World;
 use crate::support::raw_http::{read_to_end, send_raw};
@@ -54,7 +55,7 @@ async fn status_page_is_served_with_security_headers() {
     let before = get(address, "GET /status.json", "").await;
     assert_response(&before, 200, &["content-type: application/json\r\n", "\r\n\r\nnull"]);
     assert_response(&get(address, "GET /", "").await, 200, &["waiting for the first poll"]);
-    server.publish(Some(test_watcher(3).status()), None);
+    server.serve(StatusDocument { status: Some(test_watcher(3).status()), ..StatusDocument::default() });
     let document = get(address, "GET /status.json", "").await;
     assert_response(&document, 200, &[r#""status":"OK""#, r#""role":"active""#]);
     let page = get(address, "GET /", "").await;
@@ -93,7 +94,7 @@ async fn metrics_format_follows_request_headers() {
         &["content-type: text/plain; version=0.0.4; charset=utf-8\r\n", "metawatch_build_info{"],
     );
     assert_response(&before, 200, &["\nmetawatch_ready 0\n", "nosniff"]);
-    server.publish(None, Some(test_watcher(3).numbers()));
+    server.serve(StatusDocument { numbers: Some(test_watcher(3).numbers()), ..StatusDocument::default() });
     let accept =
         "Accept: application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5,*/*;q=0.1\r\n";
     let open = get(address, "GET /metrics", accept).await;
@@ -159,7 +160,7 @@ async fn concurrent_scrapes_are_complete() {
     test_watcher
         .watch(&World { groups: names.chunks(5).enumerate().map(of_group).collect(), ..World::default() }, 2);
     let numbers = test_watcher.numbers();
-    server.publish(None, Some(numbers.clone()));
+    server.serve(StatusDocument { numbers: Some(numbers.clone()), ..StatusDocument::default() });
     let scrapers: Vec<_> = (0..20)
         .map(|number| {
             tokio::spawn(async move {
@@ -173,7 +174,7 @@ async fn concurrent_scrapes_are_complete() {
         })
         .collect();
     while !scrapers.iter().all(tokio::task::JoinHandle::is_finished) {
-        server.publish(None, Some(numbers.clone()));
+        server.serve(StatusDocument { numbers: Some(numbers.clone()), ..StatusDocument::default() });
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     // Parse the responses only after all scrapes have finished. The scrapers run on this thread, so parsing
@@ -304,7 +305,7 @@ async fn connection_flood_is_limited() {
         return;
     }
     let server = serve(&[]);
-    server.publish(Some(test_watcher(2).status()), None);
+    server.serve(StatusDocument { status: Some(test_watcher(2).status()), ..StatusDocument::default() });
     let before = resident();
     let mut open = VecDeque::<TcpStream>::new();
     for _ in 0..1_000 {
@@ -349,7 +350,7 @@ async fn slow_clients_do_not_block_probes() {
         return;
     }
     let server = serve(&[]);
-    server.publish(Some(test_watcher(2).status()), None);
+    server.serve(StatusDocument { status: Some(test_watcher(2).status()), ..StatusDocument::default() });
     let mut slow = Vec::new();
     for _ in 0..600 {
         let mut stream = TcpStream::connect(server.address()).await.unwrap();
@@ -396,7 +397,7 @@ async fn event_stream_sends_status_after_every_poll() {
         // Before the first epoch, the server sends `null` as the status.
         let mut words = "event: status\ndata: null".to_owned();
         if number > 0 {
-            server.publish(Some(test_watcher.status()), None);
+            server.serve(StatusDocument { status: Some(test_watcher.status()), ..StatusDocument::default() });
             test_watcher.watch(&healthy(), 1);
             words = format!(r#""epoch":{{"number":{number},"#);
         }
@@ -426,7 +427,7 @@ async fn stalled_event_stream_is_dropped() {
     // The client never reads, so its socket buffers fill up and the server's writes block.
     let mut published = 0;
     while began.elapsed() < Duration::from_secs(18) {
-        server.publish(Some(status.clone()), None);
+        server.serve(StatusDocument { status: Some(status.clone()), ..StatusDocument::default() });
         published += 1;
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

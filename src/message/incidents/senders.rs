@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::delay::DeliveryDelay;
 use crate::base::rules::UNSHOWN_MAX;
+use crate::base::system_id::looks_generated;
 use crate::message::{BLIND_MAX, Heartbeat, State, Status};
 
 /// The maximum number of tracked watchers per system.
@@ -139,7 +140,7 @@ impl System {
     /// list. A watcher generates a temporary ID if it starts without saved state during a partition.
     pub(super) fn has_absorbed(&self, id: &str, other: &Self) -> bool {
         let has_outlived = self.began < other.began && self.last > other.last;
-        !self.quiet && has_outlived && crate::publish::system::looks_generated(id) && self.ids.contains(id)
+        !self.quiet && has_outlived && looks_generated(id) && self.ids.contains(id)
     }
 
     /// Whether this system is the silent system `other` under a new ID: the two share an ID or alias, and

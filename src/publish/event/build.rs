@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::summary::{EventText, PeerCounts};
+use super::counts::PeerCounts;
+use super::summary::EventText;
 use super::summary_parts::{ImpactKind, SummaryParts};
 use super::{Outgoing, explain_command, summary};
 use crate::base::code;

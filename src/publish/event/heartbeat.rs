@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::build::{event_epoch, event_group};
-use super::summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX};
+use super::counts::{GROUPS_NAMED_MAX, WORST_NAMED_MAX};
 use crate::base::code;
 use crate::base::name::Name;
 use crate::base::stamp::millis;
@@ -180,14 +180,14 @@ fn summary_of_many(
     status: Status,
     unhealthy: &[&GroupView],
 ) -> String {
-    let mut text = format!("{}: {}", status.as_str(), super::summary::sums(view.groups.len(), &view.epoch));
+    let mut text = format!("{}: {}", status.as_str(), super::counts::sums(view.groups.len(), &view.epoch));
     for group in unhealthy.iter().take(WORST_NAMED_MAX) {
         let online = super::PeerCounts::new(group, table.impact(group, findings), findings).describe(group);
         text.push_str(&format!("; {}: {online}", group.key));
     }
     match unhealthy.len().saturating_sub(WORST_NAMED_MAX) {
         0 => {}
-        more => text.push_str(&format!("; {}", super::summary::more_unwell(more as u64))),
+        more => text.push_str(&format!("; {}", super::counts::more_unwell(more as u64))),
     }
     text
 }

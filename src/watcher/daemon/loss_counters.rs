@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use crate::base::log::Line;
 use crate::base::stamp::Stamp;
-use crate::observe::epoch::{Ended, EpochData};
 
 /// The shortest time between two log lines about the same [`LossKind`].
 const LOGGED_EVERY: Duration = Duration::from_secs(60);
