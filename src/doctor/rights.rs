@@ -58,7 +58,7 @@ pub(crate) enum Tried {
     /// The server reported a permissions violation.
     Refused,
     /// The permission couldn't be tested, for the given reason.
-    NotTried(&'static str),
+    Skipped(&'static str),
 }
 
 /// Returns the headers of a message that is never delivered. A server of 2.11 or later handles it like any
@@ -326,7 +326,7 @@ impl Right {
                 let item = Item::new("right", outcome, text).granting(self.grant.clone());
                 if self.is_inbox() { item.next(flag) } else { item }
             }
-            Tried::NotTried(why) => {
+            Tried::Skipped(why) => {
                 Item::new("right", Outcome::Unknown, format!("{what}: {why}")).next(format!(
                     "allow this user to publish to {USER_INFO}, so that the server reports its permissions"
                 ))

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use super::judge::{self, AccountFacts, ClockReading, Reach};
 use super::permission_fix::PermissionFix;
-use super::rights::Right;
-use super::rights::{self, Tried, knows_traces};
+use super::rights::{self, Right, Tried, knows_traces};
 use super::text::{JwtUser, Users, end, lines};
 use super::user_info::UserInfo;
 use super::watchers::Watchers;
@@ -131,7 +130,7 @@ fn missing_permission_is_reported_with_severity_and_fix() {
         ("$SYS.REQ.SERVER.PING.JSZ", Tried::Answered(3), Outcome::Ok),
         ("$SYS.REQ.SERVER.PING.JSZ", Tried::Silence, Outcome::Unknown),
         ("$SYS.REQ.SERVER.PING.RAFTZ", Tried::NobodyThere, Outcome::Note),
-        ("metawatch.watcher.*", Tried::NotTried("no way"), Outcome::Unknown),
+        ("metawatch.watcher.*", Tried::Skipped("no way"), Outcome::Unknown),
     ] {
         let permission = of(subject);
         let item = permission.judge(&tried);

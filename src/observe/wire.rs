@@ -24,7 +24,6 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 pub(crate) use advisory::{Advisory, AdvisoryKind, ELECTIONS, SUBJECTS as ADVISORIES, decode_advisory};
-pub(crate) use fields::FLAWS_MAX;
 pub(crate) use statsz::Statsz;
 pub(crate) use version::{Version, decides_alone, version};
 pub(crate) use version::{
@@ -75,7 +74,7 @@ pub(crate) struct Reply {
     /// What the server reports about its JetStream.
     pub(crate) jetstream: JetStream,
     /// What was wrong with the reply and was ignored, such as `data.meta_cluster.cluster_size is no number`:
-    /// the first [`FLAWS_MAX`] flaws, bounded and printable. Empty for the reply of a real server.
+    /// the first `fields::FLAWS_MAX` flaws, bounded and printable. Empty for the reply of a real server.
     pub(crate) flaws: Vec<String>,
 }
 

@@ -466,7 +466,7 @@ impl Daemon {
     ) {
         self.follow_up_pending = false;
         let Some(last) = &self.last else { return };
-        let events = self.pipeline.answer(follow_up, replies, &last, now);
+        let events = self.pipeline.answer(follow_up, replies, last, now);
         self.loss_counters.add(LossKind::FollowUps, replies.rejected);
         self.changed |= !events.is_empty();
         self.enqueue(events, now, effects);

@@ -69,7 +69,7 @@ use serde_json::value::RawValue;
 use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
 use crate::observe::view::{HistoryTimes, SavedHistory};
-use crate::publish::replicated_state::{NAME_MAX, ReplicatedState, StateVersion};
+use crate::publish::replicated_state::{NAME_MAX, ReplicatedState};
 pub(crate) use aux_state::{AUX_STATE_BYTES_MAX, AuxState, AuxStates};
 pub(crate) use chunk::{Chunk, TooLarge};
 use claims::Claims;
@@ -385,7 +385,7 @@ impl Election {
 
     /// The version of the replicated state that this watcher holds.
     #[cfg(test)]
-    pub(crate) fn version(&self) -> Option<&StateVersion> {
+    pub(crate) fn version(&self) -> Option<&crate::publish::replicated_state::StateVersion> {
         self.replication.version()
     }
 

@@ -1,5 +1,6 @@
 use serde_json::Value;
 
+use super::fields::FLAWS_MAX;
 use super::*;
 
 fn reply(meta: &str) -> String {

@@ -110,7 +110,7 @@ pub(crate) fn select_known_groups(
         let mut chosen = ChosenGroups::new(names);
         let unreachable = || watcher.into_iter().flat_map(WatcherReport::unreachable);
         chosen.names.retain(|name| unreachable().all(|(key, _)| key.as_str() != name));
-        chosen.learn(&step)?;
+        chosen.learn(step)?;
         ChosenGroups { names: names.to_vec(), ..chosen }.select(step);
     }
     Ok(())

@@ -47,6 +47,7 @@ pub(crate) struct EventContext<'a> {
 /// Builds the event for an alert transition. Returns `None` if its check is unknown, or if its finding is
 /// about a group that is not in the view. `result` is the finding behind the transition, and
 /// `system_name` is the user's name for the system.
+#[expect(clippy::too_many_lines, reason = "most of them are the event's fields")]
 pub(crate) fn build(
     transition: &Transition,
     result: Option<&Finding>,

@@ -233,7 +233,7 @@ impl Probe {
         let by_permissions = |why| match info {
             Some(info) if info.may(Operation::Publish, subject) => Tried::Granted,
             Some(_) => Tried::Refused,
-            None => Tried::NotTried(why),
+            None => Tried::Skipped(why),
         };
         if !knows_traces(&self.connection.client.server_info().version) {
             return (

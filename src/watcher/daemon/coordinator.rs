@@ -16,7 +16,7 @@ use crate::base::stamp::Stamp;
 use crate::observe::view::{HistoryTimes, SavedHistory};
 use crate::pipeline::Pipeline;
 use crate::publish::outbox::Outbox;
-use crate::publish::replicated_state::{ReplicatedState, StateVersion};
+use crate::publish::replicated_state::ReplicatedState;
 use crate::watcher::election::{
     AuxState, AuxStates, Election, Notice, PeerMessage, Role, StateUpdate, WatcherIdentity,
 };
@@ -117,7 +117,7 @@ impl Coordinator {
 
     /// The version of the replicated state that this watcher holds.
     #[cfg(test)]
-    pub(super) fn version(&self) -> Option<&StateVersion> {
+    pub(super) fn version(&self) -> Option<&crate::publish::replicated_state::StateVersion> {
         self.election.version()
     }
 
