@@ -5,9 +5,9 @@
 //! the cause, the advice and the affected streams, but they can be missed or repeated. The [crate
 //! documentation](crate) has the dependencies and a complete program.
 //!
-//! Decode a message with `serde_json::from_slice`. These types accept the messages of 1.1.3 and later, and the events that any release stored, and
-//! tolerate the fields and enum values that later releases add. [`State`], [`Severity`] and [`Status`] never
-//! gain new values.
+//! Decode a message with `serde_json::from_slice`. These types accept the messages of 1.1.3 and later, and the
+//! events that any release has stored. They tolerate the fields and enum values that later releases add.
+//! [`State`], [`Severity`] and [`Status`] never gain new values.
 
 pub use crate::base::rejection::Rejection;
 pub use crate::message::{

@@ -1,4 +1,4 @@
-//! Tests for output that the public API can't produce, such as stream impact and per-group remarks.
+//! Tests for the output about streams, and for the remarks about single groups.
 
 mod caution;
 mod disabled_jetstream;

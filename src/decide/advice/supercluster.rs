@@ -38,7 +38,7 @@ pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
             ]
         }
     };
-    // The runbook section is normally chosen by the alert's public `CauseKind`. Supercluster root causes have
+    // The runbook section is normally chosen by the alert's `CauseKind`. Supercluster root causes have
     // none of their own, so name the section explicitly.
     steps.push(run_metawatch(
         "read the runbook",

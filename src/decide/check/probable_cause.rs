@@ -1,5 +1,5 @@
-//! The detailed, private cause of a fault. Programs that were built for earlier releases reject a new
-//! [`CauseKind`], so new distinctions are added here. The public cause, the headline and the advice are all
+//! The detailed cause of a fault. Several of these share one [`CauseKind`], which is the documented value in
+//! JSON, so a new distinction needs no new value there. That kind, the headline and the advice are all
 //! derived from it.
 
 use crate::message::CauseKind;
@@ -8,7 +8,7 @@ use crate::observe::view::{Answer, PeerView};
 /// The most likely explanation of a fault or a suspicion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbableCause {
-    /// A cause that the public [`CauseKind`] already describes fully.
+    /// A cause that [`CauseKind`] already describes fully.
     Plain(CauseKind),
     /// The peer responds, but conflicting peer lists arrived under the leader's name.
     ListDisputed,

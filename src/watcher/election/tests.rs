@@ -1,5 +1,6 @@
 use super::message::PeerMessage;
 use super::*;
+use crate::publish::replicated_state::StateVersion;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
