@@ -2,7 +2,7 @@
 //! that turns polls into alerts.
 
 pub(crate) mod process;
-#[cfg(test)]
+#[cfg(all(test, feature = "shell"))]
 pub(crate) mod raw_http;
 #[cfg(test)]
 pub(crate) mod schema;
