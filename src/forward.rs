@@ -55,6 +55,7 @@ mod audience;
 mod blind;
 mod chat;
 mod delivery_log;
+mod document;
 mod expiry;
 mod held;
 mod identity;
@@ -85,6 +86,7 @@ use crate::message::{Event, Heartbeat, State};
 use crate::watcher::daemon::Line;
 use answer::Answer;
 use audience::Relevance;
+use document::Document;
 use held::{Arrival, HeldNotifications};
 use identity::AlertIdentity;
 use missed_events::HistoryCursor;
@@ -123,15 +125,17 @@ pub struct ForwardRules {
 }
 
 /// An HTTP POST request to send to a receiver.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Post {
     /// The index of the receiver.
     pub receiver: usize,
     /// The `Idempotency-Key`: the event's ID, which is the same for every retry. `None` for Alertmanager,
     /// where duplicates are harmless.
     pub key: Option<String>,
-    /// The body as JSON.
+    /// The body as JSON, for Alertmanager or a plain webhook.
     pub body: Arc<str>,
+    /// The document from which the other receivers' bodies are rendered; `None` for Alertmanager.
+    pub(crate) document: Option<Document>,
 }
 
 /// The current state of an alert, as it is posted to Alertmanager.
@@ -167,14 +171,14 @@ struct OpenIncident {
     is_listed_as_page: bool,
     /// When the incident was opened, or last re-triggered at PagerDuty.
     posted_at: Stamp,
-    /// The JSON body of the page's latest notification. It is kept for re-triggering the page at PagerDuty,
-    /// because a body built from a heartbeat would lack the impact and the advice.
-    page_body: Option<Arc<str>>,
+    /// The document of the page's latest notification. It is kept for re-triggering the page at PagerDuty,
+    /// because one that is built from a heartbeat would lack the impact and the advice.
+    page_document: Option<Document>,
 }
 
 impl OpenIncident {
     fn new(identity: AlertIdentity, system: Option<String>, now: Stamp) -> Self {
-        Self { identity, system, is_listed_as_page: false, posted_at: now, page_body: None }
+        Self { identity, system, is_listed_as_page: false, posted_at: now, page_document: None }
     }
 
     fn is_page(&self) -> bool {
@@ -376,9 +380,7 @@ impl Forward {
     /// Returns the next post for any receiver that is not busy, and marks it as in flight.
     pub(crate) fn poll_post(&mut self, now: Stamp) -> Option<Post> {
         let mut receivers = self.receivers.iter_mut().enumerate();
-        receivers.find_map(|(receiver, it)| {
-            it.poll_post(&self.alerts, &self.systems, now).map(|(key, body)| Post { receiver, key, body })
-        })
+        receivers.find_map(|(receiver, it)| it.poll_post(receiver, &self.alerts, &self.systems, now))
     }
 
     /// Whether a receiver's in-flight post is outdated, because its incident has since resolved or fired

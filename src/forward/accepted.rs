@@ -8,11 +8,11 @@
 //! the event is posted a second time with a unique key (`has_own_key`).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::delivery_log::Delivered;
+use super::document::Document;
 use super::webhook::{Delivery, LANES_MAX};
 use crate::base::stamp::Stamp;
 
@@ -40,9 +40,9 @@ pub(super) struct AcceptedPost {
     /// Whether this process has delivered a critical event since the last resolution.
     #[serde(skip)]
     was_critical: bool,
-    /// The JSON body of the post; `None` after a restart, because it isn't saved.
+    /// What was posted; `None` after a restart, because it isn't saved.
     #[serde(skip)]
-    pub(super) body: Option<Arc<str>>,
+    pub(super) document: Option<Document>,
 }
 
 /// The last post that a receiver accepted for each incident. A resolution removes the entry, unless it had a
@@ -101,7 +101,7 @@ impl AcceptedPosts {
             is_complete: before.is_complete && !delivery.has_gap,
             writer: before.writer,
             was_critical: before.was_critical || delivery.is_critical_alert(),
-            body: Some(delivery.body.clone()),
+            document: Some(delivery.document.clone()),
         };
         if post.is_end && !post.has_own_key {
             return;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use super::identity::AlertIdentity;
-use super::message::is_removal;
 use super::notification::{Annotations, Notification, parse_time_or_now};
 use super::receiver::{Receiver, ReceiverBacklog};
 use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident};
@@ -83,8 +82,8 @@ impl Forward {
             alert.state = self.changes;
         }
         alert.incidents.insert(notification.incident.clone());
-        let page_body = identity.is_page().then_some(notification.body);
-        let open = OpenIncident { page_body, ..OpenIncident::new(identity, notification.system, now) };
+        let page_document = identity.is_page().then_some(notification.document);
+        let open = OpenIncident { page_document, ..OpenIncident::new(identity, notification.system, now) };
         // Keep `posted_at`, which schedules the page's periodic re-trigger at PagerDuty. PagerDuty doesn't
         // get every update, so an update must not postpone the re-trigger.
         let posted_at = self.open_incidents.get(&notification.incident).map_or(now, |known| known.posted_at);
@@ -131,7 +130,7 @@ impl Forward {
     /// Gives an alert the annotations of its resolution if its peer was removed. Alertmanager would otherwise
     /// send the resolution with the advice to start that server.
     pub(super) fn annotate_removal(&mut self, resolution: &Notification) {
-        if serde_json::from_str(&resolution.body).is_ok_and(|event| is_removal(&event))
+        if resolution.document.is_removal()
             && let Some(open) = self.open_incidents.get(&resolution.incident)
             && let Some(alert) = self.alerts.get_mut(&open.identity)
         {

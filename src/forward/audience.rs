@@ -122,7 +122,7 @@ impl Receiver {
             is_end: is_resolution,
             ends_page_about: (is_resolution && keeps_pages).then(|| AlertSubject::of(&notification.identity)),
             is_warning: !notification.identity.is_critical(),
-            body: notification.body_with_incident(&lane),
+            document: notification.document_with_incident(&lane),
             summary: notification.summary().to_owned(),
             seq: notification.seq,
             written_ns: notification.written_ns,

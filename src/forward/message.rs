@@ -1,16 +1,13 @@
 //! Renders a notification as readable text, and as request bodies for Slack and PagerDuty.
-//!
-//! A notification is queued as a *document*: the JSON body that a plain webhook would get. Other bodies are
-//! rendered from it for each post, so the state file contains no PagerDuty routing key, and a corrected
-//! template also applies to queued events.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::{Serialize, Serializer};
+use serde_json::json;
 
+use super::document::{Content, Document, EventFields, Impact, IncidentChange, OwnAlert, QuorumResolution};
 use crate::base::name::{printable, shortened};
 use crate::base::rejection::Rejection;
 use crate::decide::asset_text::describe_asset_counts;
-use crate::message::{Advice, AssetImpact};
+use crate::message::{Advice, AssetImpact, Severity, State};
 use crate::publish::event::explain_command;
 use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
 
@@ -19,11 +16,6 @@ pub(super) const QUIET: &str = "MetawatchQuiet";
 pub(super) const QUIET_ADVICE: &str = "check that the NATS servers and the watchers are running, and that the \
     forwarder can reach NATS. Also look for stalled storage on the servers, and for rejected credentials in the \
     watchers' logs. If most servers have disabled JetStream, read `metawatch explain meta-log` before you restart any";
-/// The `type` values of the webhook bodies that the forwarder creates itself, as opposed to the watchers'
-/// alert events.
-pub(super) const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";
-pub(super) const QUIET_TYPE: &str = "io.metawatch.forward.v1.quiet";
-pub(super) const TEST_TYPE: &str = "io.metawatch.forward.v1.test";
 
 /// The maximum length of a name, and of PagerDuty's `dedup_key`, in bytes.
 const NAME_MAX: usize = 255;
@@ -40,10 +32,10 @@ const SENTENCES_MAX: usize = 8;
 pub(crate) struct Message {
     id: String,
     incident: String,
-    state: String,
-    severity: String,
+    state: State,
+    severity: Severity,
     /// `critical`, `warning`, `suspected` or `resolved`.
-    status: String,
+    status: &'static str,
     check: String,
     system: String,
     group: String,
@@ -71,113 +63,166 @@ pub(crate) struct Message {
     headline: String,
     /// The lines of text below the headline.
     details: Vec<String>,
-    /// The notification's JSON body, as a plain webhook would get it.
-    event: Value,
+    /// The whole document. Only a template needs it as a JSON value.
+    #[serde(rename = "event", serialize_with = "as_value")]
+    document: Document,
 }
 
 impl Message {
-    pub(crate) fn of(document: &str) -> Self {
-        Self::new(document, false)
+    /// Renders a document. `is_over` means that its incident has resolved since the notification was created.
+    pub(crate) fn new(document: &Document, is_over: bool) -> Self {
+        let basic =
+            |id, state, severity, summary| Self::basic(document, id, state, severity, summary, is_over);
+        let own = |alert: &OwnAlert| Self {
+            since: name(&alert.since),
+            system: name(alert.system.as_deref().unwrap_or_default()),
+            ..Self::basic(document, &alert.id, alert.state, alert.severity, &alert.summary, is_over)
+        };
+        let mut message = match &*document.content {
+            Content::Event(event) | Content::Unknown(event) => {
+                let state = event.state.unwrap_or(State::Firing);
+                let severity = event.severity.unwrap_or(Severity::Critical);
+                basic(&event.id, state, severity, &event.summary).with_event(event)
+            }
+            Content::Incident(IncidentChange { id, summary, incident, system, .. }) => Self {
+                incident: name(&incident.incident),
+                check: name(&incident.check),
+                system: name(system.as_deref().unwrap_or_default()),
+                group: name(&incident.group),
+                peer: name(if incident.peer.is_some() { &incident.name } else { "" }),
+                since: name(&incident.since),
+                ..basic(id, incident.state, incident.severity, summary)
+            },
+            Content::Quiet(alert) => {
+                let message = own(alert);
+                let advice = alert.credentials_rejected.map_or(QUIET_ADVICE, Rejection::advice);
+                Self {
+                    incident: format!("quiet.{}", message.system),
+                    check: QUIET.to_owned(),
+                    advice: message.is_open().then(|| advice.to_owned()).into_iter().collect(),
+                    ..message
+                }
+            }
+            Content::Test(alert) => own(alert),
+            Content::QuorumResolution(QuorumResolution { check, id, incident, state, summary }) => Self {
+                incident: name(incident),
+                check: name(check),
+                ..basic(id, *state, Severity::Critical, summary)
+            },
+        };
+        if message.is_open() && !matches!(*document.content, Content::Test(_)) {
+            message.explain = explain_command(&message.check, Some(message.topic()));
+        }
+        message.details = message.lines(is_over);
+        message
     }
 
-    /// Parses a notification's JSON body. `is_over` means that its incident has resolved since the
-    /// notification was created.
-    pub(crate) fn new(document: &str, is_over: bool) -> Self {
-        let event: Value = serde_json::from_str(document).unwrap_or_default();
-        let sentence = |text: &str| shortened(&printable(text), SENTENCE_MAX);
-        let first = |paths: &[&str], otherwise: &str| {
-            let found = paths.iter().find_map(|path| event.pointer(path)?.as_str());
-            shortened(&printable(found.unwrap_or(otherwise)), NAME_MAX)
-        };
-        let list = |path: &str| {
-            event.pointer(path).and_then(Value::as_array).into_iter().flatten().take(SENTENCES_MAX)
-        };
-        let state = if is_over { "resolved".to_owned() } else { first(&["/state"], "firing") };
-        let severity = first(&["/severity"], "critical");
-        let status = if state == "firing" { severity.clone() } else { state.clone() };
+    /// Creates a message from the fields that every kind of document has.
+    fn basic(
+        document: &Document,
+        id: &str,
+        state: State,
+        severity: Severity,
+        summary: &str,
+        is_over: bool,
+    ) -> Self {
+        let state = if is_over { State::Resolved } else { state };
+        let status = if state == State::Firing { severity.as_str() } else { state.as_str() };
         // Watchers up to 0.2.0 send a long summary and no description, so a summary that must be truncated
         // also serves as the description.
-        let whole = sentence(event["summary"].as_str().unwrap_or_default());
+        let whole = sentence(summary);
         let summary = if is_over { already_over_summary(&whole) } else { clipped(&whole, HEADLINE_MAX) };
         let headline = format!("{}: {summary}", status.to_uppercase());
         let is_truncated = headline.chars().count() > HEADLINE_MAX;
-        let description = event["description"].as_str().map(sentence).or(is_truncated.then_some(whole));
-        // Prefer `local_impact`, the impact as seen from one side of a partition. Watchers of 0.4.0 omit
-        // `impact` when they send it.
-        let is_local = !event["local_impact"].is_null();
-        let assets_in = |field| affected(&event, field).map(|assets| sentence(&assets));
-        let [down, degraded] = assets_in(if is_local { "local_impact" } else { "impact" });
-        let [may_be_down, _] = assets_in("possible_impact");
-        let down_label = if is_local { "down from here: " } else { "down: " };
-        let impact = [(down_label, &down), ("may be down: ", &may_be_down), ("degraded: ", &degraded)];
-        let advice: Vec<Advice> = list("/advice")
-            .filter(|_| state != "resolved" || is_removal(&event))
-            .filter_map(|advice| Advice::deserialize(advice).ok())
-            .collect();
-        let mut message = Self {
-            id: first(&["/id"], ""),
-            incident: first(&["/incident", "/id"], ""),
-            check: first(&["/check"], "test"),
-            system: first(&["/system"], ""),
-            group: first(&["/group/name", "/group"], ""),
-            peer: if event["peer"].is_null() {
-                String::new()
-            } else {
-                first(&["/peer/name", "/peer/id", "/name"], "")
-            },
-            since: first(&["/since"], ""),
-            cause: first(&["/cause/kind"], ""),
-            because: list("/cause/because").filter_map(Value::as_str).map(sentence).collect(),
-            impact: sentence(&labelled(&impact).join("; ")),
-            description: description.unwrap_or_default(),
-            explain: String::new(),
-            advice: advice.iter().map(|advice| sentence(&advice_text(advice))).collect(),
-            headline: clipped(&headline, HEADLINE_MAX),
-            details: Vec::new(),
+        Self {
+            id: name(id),
+            incident: name(id),
             state,
             severity,
             status,
+            check: "test".to_owned(),
+            system: String::new(),
+            group: String::new(),
+            peer: String::new(),
+            since: String::new(),
             summary,
+            description: if is_truncated { whole } else { String::new() },
+            cause: String::new(),
+            because: Vec::new(),
+            impact: String::new(),
+            down: String::new(),
+            may_be_down: String::new(),
+            degraded: String::new(),
+            is_local: false,
+            advice: Vec::new(),
+            explain: String::new(),
+            headline: clipped(&headline, HEADLINE_MAX),
+            details: Vec::new(),
+            document: document.clone(),
+        }
+    }
+
+    fn with_event(self, event: &EventFields) -> Self {
+        // Omit the impact from a resolution. Right after a recovery, healthy streams look down because they
+        // are still electing a leader.
+        let assets_in = |impact: &Option<Impact>| match impact {
+            Some(Impact(Some(impact))) if event.state != Some(State::Resolved) => affected(impact),
+            Some(_) | None => Default::default(),
+        };
+        // Prefer `local_impact`, the impact as seen from one side of a partition. Watchers of 0.4.0 omit
+        // `impact` when they send it.
+        let is_local = event.local_impact.is_some();
+        let [down, degraded] = assets_in(if is_local { &event.local_impact } else { &event.impact });
+        let [may_be_down, _] = assets_in(&event.possible_impact);
+        let down_label = if is_local { "down from here: " } else { "down: " };
+        let impact = [(down_label, &down), ("may be down: ", &may_be_down), ("degraded: ", &degraded)];
+        let advice = event.advice.iter().take(SENTENCES_MAX).filter(|_| self.is_open() || event.is_removal());
+        Self {
+            advice: advice.map(|advice| sentence(&advice_text(advice))).collect(),
+            incident: event.incident.as_deref().map_or(self.incident, name),
+            check: event.check.as_deref().map_or(self.check, name),
+            system: name(&event.system),
+            group: name(event.group.name_or_id()),
+            peer: name(event.peer.name_or_id()),
+            since: name(&event.since),
+            description: event.description.as_deref().map_or(self.description, sentence),
+            cause: name(&event.cause.kind),
+            because: event.cause.because.iter().take(SENTENCES_MAX).map(|text| sentence(text)).collect(),
+            impact: sentence(&labelled(&impact).join("; ")),
             down,
             may_be_down,
             degraded,
             is_local,
-            event,
-        };
-        if message.event["type"] == QUIET_TYPE {
-            (message.check, message.incident) = (QUIET.to_owned(), format!("quiet.{}", message.system));
-            let rejection = serde_json::from_value(message.event["credentials_rejected"].clone());
-            let advice = rejection.map_or(QUIET_ADVICE, Rejection::advice);
-            message.advice.extend((message.state != "resolved").then(|| advice.to_owned()));
+            ..self
         }
-        if message.state != "resolved" && message.event["type"] != TEST_TYPE {
-            message.explain = explain_command(&message.check, Some(message.topic()));
-        }
-        message.details = message.lines(is_over, advice.first().is_some_and(Advice::is_warning));
-        message
+    }
+
+    fn is_open(&self) -> bool {
+        self.state != State::Resolved
     }
 
     /// Whether this message duplicates `earlier`: the outage, headline, unavailable streams and advice are
     /// all the same.
     pub(super) fn repeats(&self, earlier: &Self) -> bool {
+        let flaps = |message: &Self| message.document.event().and_then(|event| event.flaps);
         self.headline == earlier.headline
             && self.down == earlier.down
             && self.advice == earlier.advice
-            && self.event["flaps"] == earlier.event["flaps"]
+            && flaps(self) == flaps(earlier)
     }
 
     /// Returns the runbook topic for this alert. The topic can't always be derived from the event's `cause`,
     /// so the `explain` field is read too.
     fn topic(&self) -> &str {
         let command = explain_command(&self.check, None);
-        let own = self.event["explain"].as_str().and_then(|it| it.strip_prefix(&command)?.strip_prefix(' '));
+        let own = self.document.event().and_then(|it| it.explain.strip_prefix(&command)?.strip_prefix(' '));
         own.filter(|topic| topic.chars().all(|it| it.is_ascii_lowercase() || it == '_'))
             .unwrap_or(&self.cause)
     }
 
     /// Returns the lines below the headline. The advice comes last, because it can be so long that a chat
     /// truncates it. If it begins with a warning against data loss, that line comes first for the same reason.
-    fn lines(&self, is_over: bool, has_warning: bool) -> Vec<String> {
+    fn lines(&self, is_over: bool) -> Vec<String> {
         let place = [
             ("", &self.check),
             ("group ", &self.group),
@@ -203,7 +248,8 @@ impl Message {
             ("Help: ", &self.explain),
         ]);
         let mut steps = self.advice.iter().map(|advice| format!("To do: {advice}"));
-        let warning = if has_warning { steps.next() } else { None };
+        let first = self.document.event().and_then(|event| event.advice.first());
+        let warning = if first.is_some_and(Advice::is_warning) { steps.next() } else { None };
         warning.into_iter().chain(facts).chain(steps).collect()
     }
 
@@ -226,13 +272,13 @@ impl Message {
     pub(crate) fn for_pagerduty(&self, routing_key: &str) -> String {
         let key = shortened(&format!("metawatch.{}", self.incident), NAME_MAX);
         let mut body = json!({"routing_key": routing_key, "dedup_key": key, "event_action": "resolve"});
-        let is_open = self.state != "resolved";
+        let is_open = self.is_open();
         if is_open {
             (body["event_action"], body["client"]) = ("trigger".into(), "metawatch".into());
         }
         // The warning about a removal travels in the resolution, because another trigger would page again if a
         // second forwarder had already resolved the incident.
-        if is_open || is_removal(&self.event) {
+        if is_open || self.document.is_removal() {
             let first = |texts: [&str; 3]| {
                 texts.into_iter().find(|text| !text.is_empty()).unwrap_or("metawatch").to_owned()
             };
@@ -252,9 +298,16 @@ impl Message {
     }
 }
 
-/// Whether an event resolves its alert because the peer was removed. Unlike a recovery, that comes with advice.
-pub(super) fn is_removal(event: &Value) -> bool {
-    event["state"] == "resolved" && event["reason"] == "removed"
+fn as_value<S: Serializer>(document: &Document, serializer: S) -> Result<S::Ok, S::Error> {
+    document.to_value().serialize(serializer)
+}
+
+fn name(text: &str) -> String {
+    shortened(&printable(text), NAME_MAX)
+}
+
+fn sentence(text: &str) -> String {
+    shortened(&printable(text), SENTENCE_MAX)
 }
 
 pub(super) fn already_over_summary(summary: &str) -> String {
@@ -274,18 +327,10 @@ pub(super) fn advice_text(advice: &Advice) -> String {
         .map_or_else(|| action.to_string(), |command| format!("{action}: {}", printable(command)))
 }
 
-/// Describes the unavailable assets and the degraded assets in one of an event's impact fields, as in
+/// Describes the unavailable assets and the degraded assets of an impact, as in
 /// `3 streams (APP/LOGS, APP/JOBS, …)`. A description is empty if there are no such assets.
-fn affected(event: &Value, field: &str) -> [String; 2] {
-    // Omit the impact from a resolution. Right after a recovery, healthy streams look down because they are
-    // still electing a leader.
-    if event["state"] == "resolved" {
-        return Default::default();
-    }
-    let Ok(AssetImpact { streams, consumers, complete, worst, .. }) = AssetImpact::deserialize(&event[field])
-    else {
-        return Default::default();
-    };
+fn affected(impact: &AssetImpact) -> [String; 2] {
+    let AssetImpact { streams, consumers, complete, worst, .. } = impact;
     let (down, degraded): (Vec<_>, Vec<_>) = worst.iter().partition(|asset| asset.is_unavailable());
     let kinds = [
         (streams.unavailable, consumers.unavailable, down),
@@ -296,6 +341,6 @@ fn affected(event: &Value, field: &str) -> [String; 2] {
         let names: Vec<String> = named.iter().map(ToString::to_string).collect();
         let more = if streams.saturating_add(consumers) > names.len() as u64 { ", …" } else { "" };
         let names = if names.is_empty() { String::new() } else { format!(" ({}{more})", names.join(", ")) };
-        format!("{}{counts}{names}", if complete { "" } else { "at least " })
+        sentence(&format!("{}{counts}{names}", if *complete { "" } else { "at least " }))
     })
 }

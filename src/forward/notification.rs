@@ -1,15 +1,12 @@
-//! Builds notifications: labels and annotations for Alertmanager, and a JSON body for webhooks.
+//! Builds notifications: labels and annotations for Alertmanager, and a document for the other receivers.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use serde::Serialize;
-use serde_json::{Value, json};
 
 use super::OpenIncident;
+use super::document::{Content, Document, IncidentChange, OwnAlert, QuorumResolution};
 use super::identity::{AlertIdentity, NAME_MAX};
-use super::message::{INCIDENT_TYPE, Message, QUIET, QUIET_ADVICE, QUIET_TYPE, TEST_TYPE, advice_text};
+use super::message::{Message, QUIET, QUIET_ADVICE, advice_text};
 use super::silence_cause::SilenceCause;
 use crate::base::code;
 use crate::base::name::{printable, shortened};
@@ -37,8 +34,7 @@ pub(super) struct Notification {
     /// The alert's labels, such as its check, severity and peer.
     pub(super) identity: AlertIdentity,
     pub(super) annotations: Annotations,
-    /// The body for a webhook.
-    pub(super) body: Arc<str>,
+    pub(super) document: Document,
     /// The event's sequence number within its incident; 0 if there is none.
     pub(super) seq: u64,
     /// The instance ID of the watcher that published the event; empty if the forwarder created the
@@ -71,38 +67,6 @@ pub(super) struct HeartbeatGap {
     pub(super) after_ms: i64,
 }
 
-/// The webhook body for an incident change that has no event, because it was inferred from heartbeats or the
-/// alert expired.
-#[derive(Serialize)]
-struct IncidentDocument<'a> {
-    #[serde(rename = "type")]
-    kind: &'static str,
-    id: &'a str,
-    timestamp: &'a str,
-    summary: &'a str,
-    #[serde(flatten)]
-    incident: &'a ActiveAlert,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    quorum_incident: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    system: Option<&'a str>,
-}
-
-/// The webhook body for `MetawatchQuiet`, for its resolution, and for a test alert.
-#[derive(Serialize)]
-struct QuietDocument<'a> {
-    #[serde(rename = "type")]
-    kind: &'static str,
-    id: &'a str,
-    timestamp: String,
-    state: State,
-    severity: Severity,
-    summary: &'a str,
-    since: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    system: Option<&'a str>,
-}
-
 impl Notification {
     /// Creates a notification that isn't based on a watcher's event, with `now` as its start time.
     fn new(
@@ -111,12 +75,13 @@ impl Notification {
         state: State,
         identity: AlertIdentity,
         title: &str,
-        body: &str,
+        content: Content,
         now: Stamp,
     ) -> Self {
+        let document = Document::new(content);
         Self {
-            annotations: annotations(body, title, &incident),
-            body: body.into(),
+            annotations: annotations(&document, title, &incident),
+            document,
             system: None,
             since: now,
             seq: 0,
@@ -139,7 +104,8 @@ impl Notification {
     pub(super) fn of_event(event: &Event, raw: &str, now: Stamp) -> Self {
         let peer = event.peer.as_ref().map(|peer| peer.name.as_deref().unwrap_or(&peer.id));
         let system = event.system.clone();
-        let mut annotations = annotations(raw, &event.title, &event.incident);
+        let document = Document::of_event(raw);
+        let mut annotations = annotations(&document, &event.title, &event.incident);
         annotations.insert("summary".into(), clipped(&printable(&event.summary), HEADLINE_MAX));
         let because = event.cause.iter().flat_map(|cause| &cause.because).map(|because| printable(because));
         let because: Vec<_> = because.collect();
@@ -173,7 +139,7 @@ impl Notification {
             since: parse_time_or_now(&event.since, now),
             identity,
             annotations,
-            body: raw.into(),
+            document,
             system,
         }
     }
@@ -207,22 +173,19 @@ impl Notification {
         let listed = Some(incident).filter(|_| incident.state != State::Resolved);
         let summary = listed.and_then(|listed| listed.summary.clone()).unwrap_or(summary);
         let quorum_incident = lost_quorum(incident, heartbeat);
-        let document = IncidentDocument {
-            kind: INCIDENT_TYPE,
-            id: &id,
-            timestamp: &heartbeat.timestamp,
-            summary: &summary,
-            incident: &incident.without_page(),
-            quorum_incident,
-            system: system.as_deref(),
-        };
-        // Strings and numbers can always be serialized.
-        let body = serde_json::to_string(&document).unwrap_or_default();
+        let content = Content::Incident(IncidentChange {
+            id: id.clone(),
+            timestamp: heartbeat.timestamp.clone(),
+            summary,
+            incident: incident.without_page(),
+            quorum_incident: quorum_incident.map(str::to_owned),
+            system: system.clone(),
+        });
         let identity = AlertIdentity::of_incident(incident, heartbeat)
             .folded_into(quorum_incident)
             .after_flaps(listed.and_then(|listed| listed.flaps).unwrap_or(0));
         let notification =
-            Self::new(id, incident.incident.clone(), incident.state, identity, &incident.check, &body, now);
+            Self::new(id, incident.incident.clone(), incident.state, identity, &incident.check, content, now);
         Self { seq: incident.seq, since: parse_time_or_now(&incident.since, now), system, ..notification }
     }
 
@@ -233,23 +196,17 @@ impl Notification {
         let about = open.identity.peer.clone().unwrap_or_else(|| format!("group {group}"));
         let headline = format!("recovery not confirmed. Monitoring is down, so {check} expired for {about}");
         let id = format!("{incident}.{seq}.resolved");
-        let document = IncidentDocument {
-            kind: INCIDENT_TYPE,
-            id: &id,
-            timestamp: &now.to_string(),
-            summary: &SummaryParts {
-                system: name,
-                headline: &printable(&headline),
-                ..SummaryParts::default()
-            }
-            .line(),
-            incident: &ActiveAlert { state: State::Resolved, ..known.clone() },
-            quorum_incident: open.identity.quorum_incident.as_deref(),
-            system: open.system.as_deref(),
-        };
-        let body = serde_json::to_string(&document).unwrap_or_default();
+        let headline = &printable(&headline);
+        let content = Content::Incident(IncidentChange {
+            id: id.clone(),
+            timestamp: now.to_string(),
+            summary: SummaryParts { system: name, headline, ..SummaryParts::default() }.line(),
+            incident: ActiveAlert { state: State::Resolved, ..known.clone() },
+            quorum_incident: open.identity.quorum_incident.clone(),
+            system: open.system.clone(),
+        });
         let notification =
-            Self::new(id, incident.clone(), State::Resolved, open.identity.clone(), check, &body, now);
+            Self::new(id, incident.clone(), State::Resolved, open.identity.clone(), check, content, now);
         Self { seq: *seq, system: open.system.clone(), ..notification }.with_unique_id(now)
     }
 
@@ -270,7 +227,8 @@ impl Notification {
             now,
         );
         if let Some(rejection) = cause.rejection() {
-            notification.body = with_field(&notification.body, "credentials_rejected", rejection.as_str());
+            notification.document =
+                notification.document.with_field("credentials_rejected", rejection.as_str());
             notification.annotations.insert("description".into(), rejection.advice().to_owned());
         }
         notification
@@ -279,20 +237,20 @@ impl Notification {
     /// Appends a timestamp to the ID, so that receivers don't drop this notification as a duplicate of an
     /// earlier one.
     pub(super) fn with_unique_id(self, now: Stamp) -> Self {
-        let (id, body) = unique_id_and_body(&self.id, &self.body, now);
-        Self { id, body, has_own_key: true, ..self }
+        let (id, document) = self.document.with_unique_id(&self.id, now);
+        Self { id, document, has_own_key: true, ..self }
     }
 
     /// Returns a copy with a different incident ID.
     pub(super) fn with_incident(&self, incident: String) -> Self {
-        Self { body: self.body_with_incident(&incident), incident, ..self.clone() }
+        Self { document: self.document_with_incident(&incident), incident, ..self.clone() }
     }
 
-    pub(super) fn body_with_incident(&self, incident: &str) -> Arc<str> {
+    pub(super) fn document_with_incident(&self, incident: &str) -> Document {
         if incident == self.incident {
-            self.body.clone()
+            self.document.clone()
         } else {
-            with_field(&self.body, "incident", incident)
+            self.document.with_field("incident", incident)
         }
     }
 
@@ -302,12 +260,14 @@ impl Notification {
         let identity = AlertIdentity::new(code::META_006, Severity::Critical, group, None, system.as_deref());
         let incident = identity.quorum_key();
         let id = format!("{incident}.resolved.{}", now.wall_ns() / 1_000_000);
-        let summary = format!("meta group {group} has a quorum");
-        let body = json!({
-            "id": id, "incident": incident, "check": code::META_006, "state": State::Resolved, "summary": summary,
+        let content = Content::QuorumResolution(QuorumResolution {
+            check: code::META_006.to_owned(),
+            id: id.clone(),
+            incident: incident.clone(),
+            state: State::Resolved,
+            summary: format!("meta group {group} has a quorum"),
         });
-        let notification =
-            Self::new(id, incident, State::Resolved, identity, code::META_006, &body.to_string(), now);
+        let notification = Self::new(id, incident, State::Resolved, identity, code::META_006, content, now);
         Self { has_own_key: true, system, ..notification }
     }
 
@@ -326,21 +286,16 @@ impl Notification {
     /// Creates a test alert. It looks like a critical alert about a peer, so that an Alertmanager sends it to
     /// the same people.
     pub(super) fn of_test(now: Stamp) -> Self {
-        let summary = "this is a test alert from metawatch. No action is needed";
         let id = format!("test.{}", now.wall_ns() / 1_000_000);
-        let document = QuietDocument {
-            kind: TEST_TYPE,
-            id: &id,
+        let content = Content::Test(OwnAlert {
+            id: id.clone(),
             timestamp: now.to_string(),
-            state: State::Firing,
-            severity: Severity::Critical,
-            summary,
+            summary: "this is a test alert from metawatch. No action is needed".to_owned(),
             since: now.to_string(),
-            system: None,
-        };
-        let body = serde_json::to_string(&document).unwrap_or_default();
+            ..OwnAlert::default()
+        });
         let identity = AlertIdentity::new(code::META_001, Severity::Critical, "test", Some("test"), None);
-        Self::new(id.clone(), id, State::Firing, identity, "a test", &body, now)
+        Self::new(id.clone(), id, State::Firing, identity, "a test", content, now)
     }
 
     pub(super) fn summary(&self) -> &str {
@@ -357,39 +312,24 @@ impl Notification {
     ) -> Self {
         let HeartbeatGap { system, name, after_ms } = gap;
         let summary =
-            &SummaryParts { system: &name, headline, brief_headlines, ..SummaryParts::default() }.line();
+            SummaryParts { system: &name, headline, brief_headlines, ..SummaryParts::default() }.line();
         let incident = format!("quiet.{}", system.as_deref().unwrap_or_default());
         let id = format!("{incident}.{}.{after_ms}", state.as_str());
-        let document = QuietDocument {
-            kind: QUIET_TYPE,
-            id: &id,
+        let content = Content::Quiet(OwnAlert {
+            id: id.clone(),
             timestamp: now.to_string(),
             state,
-            severity: Severity::Critical,
             summary,
             since: since.to_string(),
-            system: system.as_deref(),
-        };
+            system: system.clone(),
+            ..OwnAlert::default()
+        });
         let identity = AlertIdentity::new(QUIET, Severity::Critical, "", None, system.as_deref());
-        let body = serde_json::to_string(&document).unwrap_or_default();
         let mut notification =
-            Self::new(id, incident, state, identity, "no heartbeats from metawatch", &body, now);
+            Self::new(id, incident, state, identity, "no heartbeats from metawatch", content, now);
         notification.annotations.insert("description".into(), QUIET_ADVICE.to_owned());
         Self { since, system, ..notification }
     }
-}
-
-/// Appends the current time to `id`. Returns the new ID, and the body with its `id` field updated.
-pub(super) fn unique_id_and_body(id: &str, body: &Arc<str>, now: Stamp) -> (String, Arc<str>) {
-    let id = format!("{id}.{}", now.wall_ns() / 1_000_000);
-    let body = with_field(body, "id", &id);
-    (id, body)
-}
-
-fn with_field(body: &Arc<str>, name: &str, value: &str) -> Arc<str> {
-    let Ok(Value::Object(mut fields)) = serde_json::from_str(body) else { return body.clone() };
-    fields.insert(name.to_owned(), value.into());
-    Value::Object(fields).to_string().into()
 }
 
 /// If an alert in the heartbeat is only a symptom of a lost quorum, returns the incident ID of that lost
@@ -416,8 +356,8 @@ pub(super) fn system_name(heartbeat: &Heartbeat) -> String {
     shortened(&printable(if is_given || clusters.is_empty() { id } else { &clusters }), NAME_MAX)
 }
 
-fn annotations(document: &str, title: &str, incident: &str) -> Annotations {
-    let Message { summary, description, impact, explain, .. } = &Message::of(document);
+fn annotations(document: &Document, title: &str, incident: &str) -> Annotations {
+    let Message { summary, description, impact, explain, .. } = &Message::new(document, false);
     let given = [
         ("summary", summary.as_str()),
         ("details", description),

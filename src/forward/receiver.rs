@@ -1,7 +1,6 @@
 //! The delivery state of a single receiver: its backlog, its retries and the handling of its responses.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::accepted::AcceptedPosts;
 use super::alertmanager::PostedStates;
@@ -9,7 +8,7 @@ use super::answer::{Answer, Meaning};
 use super::identity::AlertIdentity;
 use super::systems::Systems;
 use super::webhook::{Delivery, RejectionOutcome, WebhookQueue};
-use super::{AlertmanagerAlert, ReceiverKind, chat};
+use super::{AlertmanagerAlert, Post, ReceiverKind, chat};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::watcher::daemon::Line;
@@ -101,13 +100,14 @@ impl Receiver {
         }
     }
 
-    /// Returns the idempotency key and the body of the next post, if one is due, and marks it as in flight.
+    /// Returns the next post, if one is due, and marks it as in flight. `receiver` is this receiver's index.
     pub(super) fn poll_post(
         &mut self,
+        receiver: usize,
         alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
         systems: &Systems,
         now: Stamp,
-    ) -> Option<(Option<String>, Arc<str>)> {
+    ) -> Option<Post> {
         if let ReceiverBacklog::States(posted) = &mut self.backlog {
             posted.start_waits(alerts, systems, now);
         }
@@ -115,9 +115,12 @@ impl Receiver {
             return None;
         }
         let post = match &mut self.backlog {
-            ReceiverBacklog::States(posted) => {
-                posted.next(alerts, systems, now).map(|body| (None, body.into()))
-            }
+            ReceiverBacklog::States(posted) => posted.next(alerts, systems, now).map(|body| Post {
+                receiver,
+                key: None,
+                body: body.into(),
+                document: None,
+            }),
             ReceiverBacklog::Events(queue) => {
                 let mut next = queue.next(systems, now);
                 while self.audience == ReceiverAudience::Chat
@@ -128,7 +131,12 @@ impl Receiver {
                     queue.skip(now);
                     next = queue.next(systems, now);
                 }
-                let post = next.map(|delivery| (Some(delivery.id), delivery.body));
+                let post = next.map(|Delivery { id, document, .. }| Post {
+                    receiver,
+                    key: Some(id),
+                    body: document.json.clone(),
+                    document: Some(document),
+                });
                 // If an alert has fired again, mark its queued resolution as outdated only for a plain
                 // webhook. A chat can show the resolution as usual, because it has no page that could be
                 // closed by mistake.

@@ -73,8 +73,8 @@ impl Forward {
         let is_group_outage = matches!(open.identity.check.code(), Some(code::META_006 | code::META_101));
         if (has_quorum || is_group_outage) && now.since(open.posted_at) >= RETRIGGER_INTERVAL {
             open.posted_at = now;
-            let body = open.page_body.clone().unwrap_or_else(|| page.body.clone());
-            self.enqueue_at_pagers(&Notification { body, ..page.clone() }, now);
+            let document = open.page_document.clone().unwrap_or_else(|| page.document.clone());
+            self.enqueue_at_pagers(&Notification { document, ..page.clone() }, now);
         }
         for receiver in self.receivers.iter_mut().filter(|receiver| receiver.is_missing(&page)) {
             receiver.enqueue(&page, now);

@@ -8,6 +8,7 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, Output, State, Undefi
 use serde::de::IgnoredAny;
 use serde_json::json;
 
+use super::document::Document;
 use super::message::Message;
 use super::notification::{HeartbeatGap, Notification};
 use crate::base::code;
@@ -48,7 +49,7 @@ impl BodyTemplate {
         let mut template = template?;
         let mut is_empty = true;
         for (kind, document) in samples() {
-            let body = template.render(&Message::of(&document));
+            let body = template.render(&Message::new(&document, false));
             is_empty &= body.map_err(|why| format!("{why} (when rendering {kind})"))?.is_none();
         }
         if is_empty {
@@ -78,7 +79,7 @@ impl BodyTemplate {
     /// Finds misspelled variables, which conditions and some filters would silently treat as empty.
     fn check_names(&self) -> Result<(), String> {
         let template = self.environment.get_template(NAME).map_err(|error| describe_error(&error))?;
-        let fields = json!(Message::of("{}"));
+        let fields = json!(Message::new(&Document::parse("{}"), false));
         let is_assigned = |name: &str| template.source().contains(&format!("set {name}"));
         let is_global = |name: &str| self.environment.globals().any(|(global, _)| global == name);
         let unknown = template
@@ -149,7 +150,7 @@ fn describe_error(error: &Error) -> String {
 
 /// Returns sample notifications for validating a template, with every status and with names that need
 /// escaping.
-fn samples() -> [(&'static str, String); 6] {
+fn samples() -> [(&'static str, Document); 6] {
     let now = Stamp::new(0, 0);
     let quiet = Notification::of_quiet(
         HeartbeatGap { system: None, name: String::new(), after_ms: 0 },
@@ -173,15 +174,15 @@ fn samples() -> [(&'static str, String); 6] {
             "advice": [{"do": name, "command": name}, {"do": name}],
             "impact": {"streams": counts, "consumers": counts, "complete": true, "age_ms": 0},
         });
-        event.to_string()
+        Document::of_event(&event.to_string())
     };
     [
         ("a critical alert", event("firing", "critical")),
         ("a warning", event("firing", "warning")),
         ("a suspected alert", event("suspected", "warning")),
         ("a resolved alert", event("resolved", "critical")),
-        ("missing heartbeats", quiet.body.to_string()),
-        ("a test", Notification::of_test(now).body.to_string()),
+        ("missing heartbeats", quiet.document),
+        ("a test", Notification::of_test(now).document),
     ]
 }
 

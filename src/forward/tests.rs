@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::answer::Answer;
+use super::document::Document;
 use super::message::Message;
 use super::webhook::LANE_MAX;
 use super::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind};
@@ -15,6 +16,7 @@ use crate::watcher::daemon::Line;
 
 mod chat;
 mod delivery_log;
+mod documents;
 mod healing;
 mod missed_events;
 mod only_critical;
@@ -30,6 +32,13 @@ const FIRING: &str =
     include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/events/v1/meta_001-firing-observed.json"));
 const OK: Answer = Answer::Status { code: 200, retry_after: None };
 const MINUTE: u64 = 60;
+
+impl Message {
+    /// Renders a document that is given as JSON, as it would be after a restart.
+    pub(super) fn of(json: &str) -> Self {
+        Self::new(&Document::parse(json), false)
+    }
+}
 
 fn status(code: u16) -> Answer {
     Answer::Status { code, retry_after: None }

@@ -10,13 +10,12 @@
 //! an event's resolution is already queued, the event is marked as "already over" when it is posted.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::answer::{RETRY_MAX, parked};
-use super::notification::unique_id_and_body;
+use super::document::Document;
 use super::pacing::{Pacer, Priority};
 use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
@@ -32,7 +31,7 @@ pub const BYTES_MAX: usize = 16 << 20;
 const SUPERSEDED_RETRY: Duration = Duration::from_secs(1);
 
 /// An event to deliver.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Delivery {
     /// The idempotency key, which is the same for every retry.
     pub(super) id: String,
@@ -43,8 +42,8 @@ pub(super) struct Delivery {
     /// Whether the severity is below critical.
     #[serde(default)]
     pub(super) is_warning: bool,
-    /// The body, shared by all receivers.
-    pub(super) body: Arc<str>,
+    #[serde(rename = "body")]
+    pub(super) document: Document,
     /// The event's sequence number within its incident; 0 if there is none.
     #[serde(default)]
     pub(super) seq: u64,
@@ -171,7 +170,7 @@ pub(super) struct RejectionOutcome {
 impl WebhookQueue {
     pub(super) fn push(&mut self, delivery: Delivery, now: Stamp) {
         self.number += 1;
-        self.bytes += delivery.body.len();
+        self.bytes += delivery.document.json.len();
         let name = delivery.lane.clone();
         let queue = self.queues.entry(name.clone()).or_default();
         if queue.waiting.is_empty() {
@@ -197,7 +196,8 @@ impl WebhookQueue {
     pub(super) fn replace(&mut self, delivery: Delivery, now: Stamp) {
         let sent = usize::from(self.is_in_flight(&delivery.lane));
         if let Some(lane) = self.queues.get_mut(&delivery.lane) {
-            self.bytes -= lane.waiting.drain(sent..).map(|delivery| delivery.body.len()).sum::<usize>();
+            self.bytes -=
+                lane.waiting.drain(sent..).map(|delivery| delivery.document.json.len()).sum::<usize>();
             (lane.rejections, lane.is_replaced) = (0, sent > 0);
         }
         self.push(delivery, now);
@@ -226,7 +226,7 @@ impl WebhookQueue {
         let outdated = self.outdated(name);
         let Some(queue) = self.queues.get_mut(name) else { return false };
         let removed = outdated.iter().rev().filter_map(|place| queue.waiting.remove(*place));
-        self.bytes -= removed.map(|delivery| delivery.body.len()).sum::<usize>();
+        self.bytes -= removed.map(|delivery| delivery.document.json.len()).sum::<usize>();
         if outdated.contains(&0) {
             (queue.rejections, queue.delayed_until) = (0, None);
         }
@@ -249,7 +249,7 @@ impl WebhookQueue {
         let others = self.queues.iter().filter(|(name, _)| !self.is_in_flight(name));
         let least = others.min_by_key(|(_, queue)| rank(queue)).map(|(name, _)| name.clone());
         let Some(queue) = least.and_then(|name| self.queues.remove(&name)) else { return false };
-        self.bytes -= queue.waiting.iter().map(|delivery| delivery.body.len()).sum::<usize>();
+        self.bytes -= queue.waiting.iter().map(|delivery| delivery.document.json.len()).sum::<usize>();
         self.dropped += queue.waiting.len() as u64;
         true
     }
@@ -294,10 +294,10 @@ impl WebhookQueue {
         }
         let first = self.queues.get_mut(&name).and_then(|queue| queue.waiting.front_mut());
         let Some(first) = first.filter(|first| is_repeated(first)) else { return drop(self.pop(&name)) };
-        self.bytes -= first.body.len();
-        (first.id, first.body) = unique_id_and_body(&first.id, &first.body, now);
+        self.bytes -= first.document.json.len();
+        (first.id, first.document) = first.document.with_unique_id(&first.id, now);
         first.has_own_key = true;
-        self.bytes += first.body.len();
+        self.bytes += first.document.json.len();
     }
 
     /// Removes the event that `next` has just returned, without posting it.
@@ -316,7 +316,7 @@ impl WebhookQueue {
         self.number += 1;
         let queue = self.queues.get_mut(name)?;
         let first = queue.waiting.pop_front();
-        self.bytes -= first.as_ref().map_or(0, |delivery| delivery.body.len());
+        self.bytes -= first.as_ref().map_or(0, |delivery| delivery.document.json.len());
         (queue.rejections, queue.delayed_until, queue.is_replaced) = (0, None, false);
         // Move this incident to the back of the round robin.
         queue.order = self.number;

@@ -42,7 +42,10 @@ impl Harness {
     #[track_caller]
     pub(super) fn assert_nobody_is_paged(&self) {
         for (_, post) in self.posts.iter().filter(|(_, post)| post.key.is_some()) {
-            let message = Message::new(&post.body, post.key.iter().all(|key| self.over.contains(key)));
+            let message = Message::new(
+                post.document.as_ref().unwrap(),
+                post.key.iter().all(|key| self.over.contains(key)),
+            );
             assert!(message.for_pagerduty("key").contains(r#""event_action":"resolve""#), "{}", post.body);
             let chat = message.for_slack();
             assert!(chat.contains("RESOLVED: ") && !chat.contains("To do"), "{chat}");
@@ -68,8 +71,10 @@ fn incident_resolved_during_restart_does_not_page() {
         warnings.map(|(at, _, end)| (at, end)).collect::<Vec<_>>(),
         [(600, wall(900)), (660, wall(660))]
     );
-    let (chat, alerts) =
-        (Message::new(&harness.posts[0].1.body, true), &harness.posts.last().unwrap().1.body);
+    let (chat, alerts) = (
+        Message::new(harness.posts[0].1.document.as_ref().unwrap(), true),
+        &harness.posts.last().unwrap().1.body,
+    );
     for body in [&chat.for_slack(), &alerts.to_string()] {
         assert!(body.contains("already over: s1 is offline"), "{body}");
     }

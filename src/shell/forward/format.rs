@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::forward::message::Message;
 use crate::forward::template::BodyTemplate;
-use crate::forward::{ReceiverAudience, ReceiverKind};
+use crate::forward::{Post, ReceiverAudience, ReceiverKind};
 use crate::shell::nats::config::Secret;
 
 #[derive(Clone)]
@@ -43,12 +43,13 @@ impl BodyFormat {
         if let Self::PagerDuty(key) = self { Some(key.expose()) } else { None }
     }
 
-    /// Converts a notification's JSON (`document`) into this receiver's request body. Returns `None` if a
-    /// webhook template renders nothing. `is_over` means that the incident has since resolved or fired again.
-    pub(super) fn body(&self, document: &str, is_over: bool) -> Option<String> {
+    /// Returns this receiver's request body for a post, or `None` if a webhook template renders nothing.
+    /// `is_over` means that the incident has since resolved or fired again.
+    pub(super) fn body(&self, post: &Post, is_over: bool) -> Option<String> {
+        let Some(document) = &post.document else { return Some(post.body.to_string()) };
         let message = || Message::new(document, is_over);
         match self {
-            Self::Alertmanager | Self::Webhook(None) => Some(document.to_owned()),
+            Self::Alertmanager | Self::Webhook(None) => Some(post.body.to_string()),
             Self::Slack => Some(message().for_slack()),
             Self::PagerDuty(key) => Some(message().for_pagerduty(key.expose())),
             Self::Webhook(Some(template)) => template.render(&message()).unwrap_or_else(|why| {
@@ -56,7 +57,7 @@ impl BodyFormat {
                     hint = "correct the template",
                     "sending the plain event because the template failed: {why}"
                 );
-                Some(document.to_owned())
+                Some(post.body.to_string())
             }),
         }
     }

@@ -178,7 +178,7 @@ impl HttpReceiver {
 
     pub(super) async fn post(&self, post: &Post, is_already_over: bool, now: Stamp) -> PostResult {
         let without_response = |answer| PostResult { answer, clock_ns: None, response: None };
-        let Some(body) = self.format.body(&post.body, is_already_over) else {
+        let Some(body) = self.format.body(post, is_already_over) else {
             return without_response(Answer::Status { code: 204, retry_after: None });
         };
         let response = match self.send(post.key.as_deref(), is_already_over, body).await {
@@ -356,7 +356,7 @@ mod tests {
             &tls,
             &env,
         );
-        let post = Post { receiver: 0, key: None, body: "{}".into() };
+        let post = Post { receiver: 0, key: None, body: "{}".into(), document: None };
         receiver.expect("a receiver").post(&post, false, Stamp::new(0, 0)).await.answer
     }
 

@@ -109,7 +109,7 @@ impl Receivers {
         let Request { post, is_over, .. } = request;
         match request.receiver() {
             Receiver::PagerDuty => {
-                let body = Message::new(&post.body, *is_over).for_pagerduty("key");
+                let body = Message::new(post.document.as_ref().unwrap(), *is_over).for_pagerduty("key");
                 self.handle_at_pagerduty(request, &serde_json::from_str(&body).unwrap()).into_iter().collect()
             }
             Receiver::Alertmanager => {
