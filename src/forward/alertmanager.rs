@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::AlertmanagerAlert;
+use super::alerts::{AlertmanagerAlert, Alerts};
 use super::delivery_log::Delivered;
 use super::identity::AlertIdentity;
 use super::notification::Annotations;
@@ -118,11 +118,10 @@ impl PostedStates {
     /// When the resend schedule calls for the next post of an alert, regardless of heartbeats; `None` for
     /// never.
     fn planned_at(&self, alert: &AlertmanagerAlert, now: Stamp) -> Option<Stamp> {
-        let Some((state, at)) = self.accepted.get(&alert.identity).filter(|(state, _)| *state == alert.state)
+        let Some((_, at)) = self.accepted.get(&alert.identity).filter(|(state, _)| *state == alert.state)
         else {
             return alert.held_until.filter(|_| alert.resolved_at.is_none()).or(Some(now));
         };
-        debug_assert_eq!(*state, alert.state);
         let Some(resolved_at) = alert.resolved_at else {
             let again = at.plus(if alert.identity.is_critical() { CRITICAL_RESEND_INTERVAL } else { AGAIN });
             return Some(again).max(alert.paused_until);
@@ -142,14 +141,8 @@ impl PostedStates {
 
     /// Records the time at which each critical alert became due, so that the dead man's switch can detect
     /// stalled deliveries. Call this even if nothing can be posted now.
-    pub(super) fn start_waits(
-        &mut self,
-        alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
-        systems: &Systems,
-        now: Stamp,
-    ) {
-        for alert in
-            alerts.values().filter(|alert| alert.resolved_at.is_none() && alert.identity.is_critical())
+    pub(super) fn start_waits(&mut self, alerts: &Alerts, systems: &Systems, now: Stamp) {
+        for alert in alerts.iter().filter(|alert| alert.resolved_at.is_none() && alert.identity.is_critical())
         {
             if !self.critical_since.contains_key(&alert.identity) && self.is_due(alert, systems, now) {
                 self.critical_since.insert(alert.identity.clone(), now);
@@ -171,13 +164,8 @@ impl PostedStates {
     }
 
     /// Returns the body of the next post, if any alert is due, and marks its alerts as in flight.
-    pub(super) fn next(
-        &mut self,
-        alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
-        systems: &Systems,
-        now: Stamp,
-    ) -> Option<String> {
-        let due = || alerts.values().filter(|alert| self.is_due(alert, systems, now));
+    pub(super) fn next(&mut self, alerts: &Alerts, systems: &Systems, now: Stamp) -> Option<String> {
+        let due = || alerts.iter().filter(|alert| self.is_due(alert, systems, now));
         let together = due().filter(|alert| !self.posted_singly.contains(&alert.identity));
         let mut posted: Vec<&AlertmanagerAlert> = together.collect();
         posted.sort_by_key(|alert| {
@@ -202,7 +190,7 @@ impl PostedStates {
         let (earlier, later) = (shifted(skew_ns.min(0)), shifted(skew_ns.max(0)));
         let is_first = self.skew_ns.is_none() && self.accepted.is_empty();
         let past = if is_first { shifted(-UNKNOWN_SKEW_NS) } else { earlier };
-        let alert = |alert: &&'_ AlertmanagerAlert| {
+        let alerts = posted.iter().map(|alert| {
             let end = match alert.resolved_at {
                 Some(resolved_at) if now.has_reached(resolved_at) => {
                     min_by_key(resolved_at, past, |at| at.wall_ns())
@@ -213,14 +201,8 @@ impl PostedStates {
             // clocks differ.
             let latest = min_by_key(end, earlier, |at| at.wall_ns());
             let start = if alert.since.wall_ns() > latest.wall_ns() { latest } else { alert.since };
-            (start.to_string(), end.to_string())
-        };
-        let times: Vec<(String, String)> = posted.iter().map(alert).collect();
-        let alerts = posted.iter().zip(times).map(|(alert, (starts_at, ends_at))| Alert {
-            labels: &alert.identity,
-            annotations: &alert.annotations,
-            starts_at,
-            ends_at,
+            let (starts_at, ends_at) = (start.to_string(), end.to_string());
+            Alert { labels: &alert.identity, annotations: &alert.annotations, starts_at, ends_at }
         });
         // A list of strings can always be serialized.
         serde_json::to_string(&alerts.collect::<Vec<_>>()).ok()
@@ -278,13 +260,8 @@ impl PostedStates {
     }
 
     /// When the next alert is due.
-    pub(super) fn next_at(
-        &self,
-        alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
-        systems: &Systems,
-        now: Stamp,
-    ) -> Option<Stamp> {
-        alerts.values().filter_map(|alert| self.due_at(alert, systems, now)).min_by_key(|at| at.steady_ns())
+    pub(super) fn next_at(&self, alerts: &Alerts, systems: &Systems, now: Stamp) -> Option<Stamp> {
+        alerts.iter().filter_map(|alert| self.due_at(alert, systems, now)).min_by_key(|at| at.steady_ns())
     }
 
     /// Whether the current state of an alert was accepted.

@@ -1,15 +1,139 @@
-//! Maintains the table of alerts that is posted to Alertmanager.
+//! The incidents that are open, and the alerts that represent them at Alertmanager.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
+use super::document::Document;
 use super::identity::AlertIdentity;
-use super::notification::{Annotations, Notification, parse_time_or_now};
-use super::receiver::{Receiver, ReceiverBacklog};
-use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident};
+use super::message::already_over_summary;
+use super::notification::{Annotations, Notification};
+use super::receiver::{Receiver, alertmanagers};
+use super::{ALERTS_MAX, RETRIGGER_INTERVAL};
+use crate::base::code;
+use crate::base::log::Line;
 use crate::base::stamp::Stamp;
-use crate::watcher::daemon::Line;
+use crate::message::{ActiveAlert, Severity, State};
 
-impl Forward {
+/// How long to fire a warning at Alertmanager for an incident that we learned of only after it had resolved.
+/// Alertmanager doesn't notify for an alert that arrives resolved, so the warning must outlast the default
+/// `group_wait` of 30 s.
+const BRIEF_WARNING_DURATION: Duration = Duration::from_secs(60);
+
+/// The current state of an alert, as it is posted to Alertmanager.
+#[derive(Clone, Debug)]
+pub(super) struct AlertmanagerAlert {
+    pub(super) identity: AlertIdentity,
+    pub(super) annotations: Annotations,
+    pub(super) since: Stamp,
+    /// The alert's version, which is compared with the version that each Alertmanager has accepted. It is the
+    /// value of `Alerts::changes` when the alert last changed.
+    pub(super) state: u64,
+    pub(super) resolved_at: Option<Stamp>,
+    /// The IDs of the open incidents that share this alert's labels.
+    incidents: BTreeSet<String>,
+    /// Whether this entry exists only to resolve an alert that another forwarder may have opened. Such a
+    /// resolution is posted once, without repetitions.
+    pub(super) is_foreign: bool,
+    /// For an open alert that was restored from the state file, the time before which it isn't posted. The
+    /// alert may have resolved during the restart.
+    pub(super) held_until: Option<Stamp>,
+    /// The alert isn't re-sent before this time. Set while we defer its resolution, because another forwarder
+    /// may have delivered that resolution, and re-sending would page again.
+    pub(super) paused_until: Option<Stamp>,
+}
+
+impl AlertmanagerAlert {
+    fn new(identity: AlertIdentity, annotations: Annotations, since: Stamp, state: u64) -> Self {
+        Self {
+            identity,
+            annotations,
+            since,
+            state,
+            resolved_at: None,
+            incidents: BTreeSet::new(),
+            is_foreign: false,
+            held_until: None,
+            paused_until: None,
+        }
+    }
+
+    /// Whether the alert has resolved, and every Alertmanager has accepted the resolution.
+    fn is_resolution_accepted(&self, receivers: &[Receiver]) -> bool {
+        self.resolved_at.is_some() && alertmanagers(receivers).all(|posted| posted.has_accepted(self))
+    }
+}
+
+/// An open incident, with the identity of its alert.
+#[derive(Clone, Debug)]
+pub(super) struct OpenIncident {
+    pub(super) identity: AlertIdentity,
+    pub(super) system: Option<String>,
+    /// Whether the last heartbeat listed this alert as a fault in its own right, while we still treat it as a
+    /// symptom of a lost quorum.
+    is_listed_as_page: bool,
+    /// When the incident was opened, or last re-triggered at PagerDuty.
+    posted_at: Stamp,
+    /// The document of the page's latest notification. It is kept for re-triggering the page at PagerDuty,
+    /// because one that is built from a heartbeat would lack the impact and the advice.
+    page_document: Option<Document>,
+}
+
+impl OpenIncident {
+    fn new(identity: AlertIdentity, system: Option<String>, now: Stamp) -> Self {
+        Self { identity, system, is_listed_as_page: false, posted_at: now, page_document: None }
+    }
+
+    pub(super) fn is_page(&self) -> bool {
+        self.identity.is_page()
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct SavedAlertmanagerAlert {
+    #[serde(rename = "labels")]
+    identity: AlertIdentity,
+    annotations: Annotations,
+    since_ns: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ended_ns: Option<i64>,
+    /// The alert's open incidents, as pairs of incident ID and system ID.
+    incidents: Vec<(String, Option<String>)>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Alerts {
+    /// By incident ID.
+    open_incidents: BTreeMap<String, OpenIncident>,
+    /// The alerts of the open incidents, and the resolved alerts that have yet to be posted or repeated.
+    alerts: BTreeMap<AlertIdentity, AlertmanagerAlert>,
+    changes: u64,
+    /// Whether the warning about too many alerts has been logged.
+    logged_full: bool,
+}
+
+impl Alerts {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &AlertmanagerAlert> {
+        self.alerts.values()
+    }
+
+    pub(super) fn open_incidents(&self) -> &BTreeMap<String, OpenIncident> {
+        &self.open_incidents
+    }
+
+    /// Whether an incident should page someone: it is open, critical and not just a symptom of a lost quorum.
+    pub(super) fn is_page(&self, incident: &str) -> bool {
+        self.open_incidents.get(incident).is_some_and(OpenIncident::is_page)
+    }
+
+    /// Assigns an incident to the system that lists it now, because a system's ID can change.
+    pub(super) fn set_system(&mut self, incident: &str, system: &Option<String>) {
+        if let Some(open) = self.open_incidents.get_mut(incident) {
+            open.system.clone_from(system);
+        }
+    }
+
     /// Returns the labels for a notification, keeping those that must not change while its incident is open.
     pub(super) fn identity_for(&self, notification: &Notification) -> AlertIdentity {
         let mut identity = notification.identity.clone();
@@ -33,7 +157,14 @@ impl Forward {
         identity
     }
 
-    pub(super) fn upsert_alert(&mut self, notification: Notification, now: Stamp) -> Vec<Line> {
+    /// Opens or updates an incident and its alert. `since` is the start time of an alert that isn't open yet.
+    pub(super) fn upsert(
+        &mut self,
+        notification: Notification,
+        since: Stamp,
+        receivers: &mut [Receiver],
+        now: Stamp,
+    ) -> Vec<Line> {
         let identity = notification.identity;
         if self.open_incidents.get(&notification.incident).is_some_and(|known| known.identity != identity) {
             self.remove_incident(&notification.incident, now);
@@ -52,26 +183,11 @@ impl Forward {
             return lines;
         }
         if self.alerts.len() >= ALERTS_MAX && !self.alerts.contains_key(&identity) {
-            self.make_room();
+            self.make_room(receivers);
         }
-        self.revision += 1;
         self.changes += 1;
-        // Alertmanager counts `group_wait` from `startsAt`, so a recurring fault needs a new start time.
-        let since = self
-            .incidents
-            .reopened_at(&notification.incident)
-            .map_or(notification.since, |at| parse_time_or_now(at, now));
-        let alert = self.alerts.entry(identity.clone()).or_insert_with(|| AlertmanagerAlert {
-            identity: identity.clone(),
-            annotations: Annotations::new(),
-            since,
-            state: self.changes,
-            resolved_at: None,
-            incidents: BTreeSet::new(),
-            is_foreign: false,
-            held_until: None,
-            paused_until: None,
-        });
+        let new = || AlertmanagerAlert::new(identity.clone(), Annotations::new(), since, self.changes);
+        let alert = self.alerts.entry(identity.clone()).or_insert_with(new);
         (alert.is_foreign, alert.held_until, alert.paused_until) = (false, None, None);
         if alert.resolved_at.take().is_some() {
             alert.since = since;
@@ -99,21 +215,80 @@ impl Forward {
         match self.alerts.get_mut(&resolution.identity) {
             Some(alert) if alert.resolved_at.is_some() => alert.state = self.changes,
             None if !is_full => {
-                let alert = AlertmanagerAlert {
-                    identity: resolution.identity.clone(),
-                    annotations: resolution.annotations,
-                    since: resolution.since,
-                    state: self.changes,
-                    resolved_at: Some(now),
-                    incidents: BTreeSet::new(),
-                    is_foreign: true,
-                    held_until: None,
-                    paused_until: None,
-                };
-                self.alerts.insert(resolution.identity, alert);
+                let Notification { identity, annotations, since, .. } = resolution;
+                let alert = AlertmanagerAlert::new(identity.clone(), annotations, since, self.changes);
+                self.alerts.insert(
+                    identity,
+                    AlertmanagerAlert { resolved_at: Some(now), is_foreign: true, ..alert },
+                );
             }
             Some(_) | None => {}
         }
+    }
+
+    /// Briefly fires an alert that resolved before Alertmanager ever saw it. It is sent as a warning, so that
+    /// it wakes nobody.
+    pub(super) fn fire_as_brief_warning(&mut self, identity: &AlertIdentity, now: Stamp) {
+        let Some(mut alert) = self.alerts.get(identity).filter(|it| it.resolved_at.is_some()).cloned() else {
+            return;
+        };
+        alert.identity.severity = Severity::Warning;
+        let is_full = self.alerts.len() > ALERTS_MAX;
+        if is_full || self.alerts.get(&alert.identity).is_some_and(|other| other.resolved_at.is_none()) {
+            return;
+        }
+        // The `description` annotation holds the advice, which no longer applies because the fault is over.
+        alert.annotations.remove("description");
+        let summary = alert.annotations.entry("summary".into()).or_default();
+        *summary = already_over_summary(summary);
+        self.changes += 1;
+        (alert.state, alert.resolved_at) = (self.changes, Some(now.plus(BRIEF_WARNING_DURATION)));
+        self.alerts.insert(alert.identity.clone(), alert);
+    }
+
+    /// Whether two heartbeats in a row show that an alert is no longer just a symptom of a lost quorum, and
+    /// so needs its own page. Waiting for the second heartbeat leaves time for the watcher's event about this
+    /// change, which usually arrives after the first.
+    pub(super) fn has_outlasted_quorum(&mut self, listed: &ActiveAlert, is_listed_as_part: bool) -> bool {
+        let Some(open) = self.open_incidents.get_mut(&listed.incident) else { return false };
+        let differs = open.identity.is_folded() && listed.state == State::Firing && !is_listed_as_part;
+        std::mem::replace(&mut open.is_listed_as_page, differs) && differs
+    }
+
+    /// Returns the notification with which to trigger an open page again at PagerDuty, if that is due.
+    /// PagerDuty can discard a page that it has accepted.
+    pub(super) fn retrigger(
+        &mut self,
+        page: &Notification,
+        has_quorum: bool,
+        now: Stamp,
+    ) -> Option<Notification> {
+        let open = self.open_incidents.get_mut(&page.incident)?;
+        // Re-trigger a page only if its group has a quorum, because a partitioned watcher may still list a
+        // server that has recovered. Alerts about a lost quorum or an unreachable site are exempt, because
+        // their group has no quorum for as long as they are open.
+        let is_group_outage = matches!(open.identity.check.code(), Some(code::META_006 | code::META_101));
+        if !(has_quorum || is_group_outage) || now.since(open.posted_at) < RETRIGGER_INTERVAL {
+            return None;
+        }
+        open.posted_at = now;
+        let document = open.page_document.as_ref().unwrap_or(&page.document).clone();
+        Some(Notification { document, ..page.clone() })
+    }
+
+    /// Stops re-sending an incident's alert until `until`, if all incidents of that alert are over.
+    pub(super) fn pause(&mut self, incident: &str, is_over: impl Fn(&String) -> bool, until: Stamp) {
+        if let Some(open) = self.open_incidents.get(incident)
+            && let Some(alert) = self.alerts.get_mut(&open.identity)
+            && alert.incidents.iter().all(is_over)
+        {
+            alert.paused_until = Some(until);
+        }
+    }
+
+    /// Delays the first post of every open alert.
+    pub(super) fn hold(&mut self, until: Stamp) {
+        self.alerts.values_mut().for_each(|alert| alert.held_until = Some(until));
     }
 
     /// Removes the least urgent open incident if it is less urgent than `identity`. Returns whether one was
@@ -142,7 +317,6 @@ impl Forward {
     /// changed. The alert resolves when its last incident is removed.
     pub(super) fn remove_incident(&mut self, incident: &str, now: Stamp) {
         let Some(open_incident) = self.open_incidents.remove(incident) else { return };
-        self.revision += 1;
         let Some(alert) = self.alerts.get_mut(&open_incident.identity) else { return };
         alert.incidents.remove(incident);
         if alert.incidents.is_empty() && alert.resolved_at.is_none() {
@@ -152,58 +326,74 @@ impl Forward {
     }
 
     /// Removes each resolved alert once there is nothing left to post about it to any Alertmanager.
-    pub(super) fn forget_resolved_alerts(&mut self, now: Stamp) {
-        let Self { alerts, receivers, .. } = &*self;
-        let is_done_everywhere = |receivers: &[Receiver], alert: &AlertmanagerAlert| {
-            receivers.iter().all(|receiver| match &receiver.backlog {
-                ReceiverBacklog::States(posted) => posted.is_finished_with(alert, now),
-                ReceiverBacklog::Events(_) => true,
-            })
-        };
-        let over: Vec<AlertIdentity> = alerts
-            .values()
-            .filter(|alert| alert.resolved_at.is_some() && is_done_everywhere(receivers, alert))
-            .map(|alert| alert.identity.clone())
-            .collect();
-        over.iter().for_each(|identity| self.remove(identity));
+    pub(super) fn forget_resolved(&mut self, receivers: &mut [Receiver], now: Stamp) {
+        self.remove_if(receivers, |alert, receivers| {
+            alert.resolved_at.is_some()
+                && alertmanagers(receivers).all(|posted| posted.is_finished_with(alert, now))
+        });
     }
 
     /// Removes the resolutions that every Alertmanager has accepted. During a partition, a forwarder on the
     /// other side may have reopened the same alert, and repeating our old resolution would close it.
-    pub(super) fn stop_repeating_resolutions(&mut self) {
-        let resolved = self.alerts.values().filter(|alert| self.is_resolution_accepted(alert));
-        let resolved: Vec<AlertIdentity> = resolved.map(|alert| alert.identity.clone()).collect();
-        resolved.iter().for_each(|identity| self.remove(identity));
-    }
-
-    /// Whether an alert has resolved, and every Alertmanager has accepted the resolution.
-    pub(super) fn is_resolution_accepted(&self, alert: &AlertmanagerAlert) -> bool {
-        alert.resolved_at.is_some()
-            && self.receivers.iter().all(|receiver| match &receiver.backlog {
-                ReceiverBacklog::States(posted) => posted.has_accepted(alert),
-                ReceiverBacklog::Events(_) => true,
-            })
+    pub(super) fn stop_repeating_resolutions(&mut self, receivers: &mut [Receiver]) {
+        self.remove_if(receivers, AlertmanagerAlert::is_resolution_accepted);
     }
 
     /// Evicts the least urgent resolved alert. This is safe even if an unreachable Alertmanager hasn't
     /// received the resolution, because Alertmanager expires alerts by itself.
-    fn make_room(&mut self) {
+    fn make_room(&mut self, receivers: &mut [Receiver]) {
         let resolved_at =
             self.alerts.values().filter_map(|alert| Some((alert.resolved_at?, &alert.identity)));
         let first = resolved_at
             .min_by_key(|(resolved_at, identity)| (identity.urgency(), resolved_at.steady_ns()))
             .map(|(_, identity)| identity.clone());
         if let Some(identity) = first {
-            self.remove(&identity);
+            self.remove_if(receivers, |alert, _| alert.identity == identity);
         }
     }
 
-    fn remove(&mut self, identity: &AlertIdentity) {
-        self.alerts.remove(identity);
-        for receiver in &mut self.receivers {
-            if let ReceiverBacklog::States(posted) = &mut receiver.backlog {
-                posted.forget(identity);
+    fn remove_if(
+        &mut self,
+        receivers: &mut [Receiver],
+        is_over: impl Fn(&AlertmanagerAlert, &[Receiver]) -> bool,
+    ) {
+        self.alerts.retain(|identity, alert| {
+            let is_removed = is_over(alert, receivers);
+            if is_removed {
+                let alertmanagers = receivers.iter_mut().filter_map(|receiver| receiver.backlog.states_mut());
+                alertmanagers.for_each(|posted| posted.forget(identity));
             }
+            !is_removed
+        });
+    }
+
+    pub(super) fn save(&self, receivers: &[Receiver]) -> Vec<SavedAlertmanagerAlert> {
+        let system =
+            |incident: &String| self.open_incidents.get(incident).and_then(|open| open.system.clone());
+        // Don't save resolutions that every Alertmanager has accepted. By the time we restart, another
+        // forwarder may have reopened the alert, and repeating our old resolution would close it.
+        let alerts = self.iter().filter(|alert| !alert.is_resolution_accepted(receivers));
+        let saved = alerts.map(|alert| SavedAlertmanagerAlert {
+            identity: alert.identity.clone(),
+            annotations: alert.annotations.clone(),
+            since_ns: alert.since.wall_ns(),
+            ended_ns: alert.resolved_at.map(Stamp::wall_ns),
+            incidents: alert.incidents.iter().map(|incident| (incident.clone(), system(incident))).collect(),
+        });
+        saved.collect()
+    }
+
+    pub(super) fn restore(&mut self, saved: Vec<SavedAlertmanagerAlert>, now: Stamp) {
+        for saved in saved.into_iter().take(ALERTS_MAX) {
+            self.changes += 1;
+            let (identity, since) = (saved.identity, Stamp::at_wall(saved.since_ns, now));
+            let mut alert = AlertmanagerAlert::new(identity.clone(), saved.annotations, since, self.changes);
+            alert.resolved_at = saved.ended_ns.map(|wall_ns| Stamp::at_wall(wall_ns, now));
+            for (incident, system) in saved.incidents {
+                alert.incidents.insert(incident.clone());
+                self.open_incidents.insert(incident, OpenIncident::new(identity.clone(), system, now));
+            }
+            self.alerts.insert(identity, alert);
         }
     }
 }

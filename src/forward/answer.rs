@@ -11,7 +11,7 @@ pub(super) const RETRY_MAX: Duration = Duration::from_secs(4);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The retry delay for a rejected warning. It is long because the receiver is unlikely to accept the warning
 /// soon.
-const REJECTED_WARNING_RETRY: Duration = Duration::from_secs(300);
+pub(super) const REJECTED_WARNING_RETRY: Duration = Duration::from_secs(300);
 
 /// A receiver's response to a post, or the reason why there was none.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,8 @@ pub enum Meaning {
     Later(Option<Duration>),
     /// The receiver rejected this particular post.
     Refused,
-    /// The URL or the credentials are wrong, so no post will be accepted.
+    /// The URL or the credentials are wrong, so no post will be accepted. The post is still retried,
+    /// because a proxy can also respond with 404 while its backend starts.
     Misdirected,
 }
 
@@ -57,12 +58,12 @@ impl Answer {
 
     /// Returns the retry delay after `failures` consecutive failures, the last of which is this response.
     pub(super) fn retry_after(&self, failures: u32) -> Duration {
-        let backoff = pause(failures, self.meaning());
+        let backoff = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1).min(10)));
         match (self, self.meaning()) {
             (_, Meaning::Later(Some(asked))) => backoff.min(RETRY_MAX).max(asked),
             // Allow the full backoff for a 429, because PagerDuty signals its rate limit without a
             // `Retry-After` header.
-            (Self::Status { code: 429, .. }, _) => backoff,
+            (Self::Status { code: 429, .. }, _) => backoff.min(PAUSE_MAX),
             (Self::Status { .. } | Self::None(_), _) => backoff.min(RETRY_MAX),
         }
     }
@@ -88,21 +89,4 @@ impl Answer {
             Self::Status { code, .. } => (format!("HTTP {code}"), "retrying"),
         }
     }
-}
-
-/// Returns the exponential backoff after `failures` consecutive failures. `meaning` classifies the last of
-/// them.
-pub fn pause(failures: u32, meaning: Meaning) -> Duration {
-    let grown = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1).min(10)));
-    match meaning {
-        Meaning::Taken | Meaning::Refused => Duration::ZERO,
-        Meaning::Later(asked) => grown.max(asked.unwrap_or_default()).min(PAUSE_MAX),
-        // Keep retrying, because a proxy can also respond with 404 while its backend starts.
-        Meaning::Misdirected => grown.min(PAUSE_MAX),
-    }
-}
-
-/// Returns the retry delay for a rejected warning.
-pub fn parked() -> Duration {
-    REJECTED_WARNING_RETRY
 }

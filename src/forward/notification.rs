@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use super::OpenIncident;
+use super::alerts::OpenIncident;
 use super::document::{Content, Document, IncidentChange, OwnAlert, QuorumResolution};
 use super::identity::{AlertIdentity, NAME_MAX};
 use super::message::{Message, QUIET, QUIET_ADVICE, advice_text};
@@ -29,6 +29,8 @@ pub(super) struct Notification {
     /// The incident ID. The notifications of one incident are delivered in order.
     pub(super) incident: String,
     pub(super) state: State,
+    /// The previous state of the incident.
+    pub(super) before: Option<State>,
     pub(super) system: Option<String>,
     pub(super) since: Stamp,
     /// The alert's labels, such as its check, severity and peer.
@@ -58,6 +60,21 @@ pub(super) struct Notification {
     pub(super) is_known_down: bool,
 }
 
+/// Notifications of one incident that are sent or deferred together, in order.
+#[derive(Clone, Debug)]
+pub(super) struct Batch {
+    /// The notifications that were held because they arrived late. They would page if they were sent without
+    /// `last`.
+    pub(super) earlier: Vec<Notification>,
+    pub(super) last: Notification,
+}
+
+impl From<Notification> for Batch {
+    fn from(last: Notification) -> Self {
+        Self { earlier: Vec::new(), last }
+    }
+}
+
 /// Identifies a period in which a system sent no heartbeats.
 pub(super) struct HeartbeatGap {
     pub(super) system: Option<String>,
@@ -68,20 +85,20 @@ pub(super) struct HeartbeatGap {
 }
 
 impl Notification {
-    /// Creates a notification that isn't based on a watcher's event, with `now` as its start time.
+    /// Creates a notification with `now` as its start time.
     fn new(
         id: String,
         incident: String,
         state: State,
         identity: AlertIdentity,
         title: &str,
-        content: Content,
+        document: Document,
         now: Stamp,
     ) -> Self {
-        let document = Document::new(content);
         Self {
             annotations: annotations(&document, title, &incident),
             document,
+            before: None,
             system: None,
             since: now,
             seq: 0,
@@ -104,8 +121,13 @@ impl Notification {
     pub(super) fn of_event(event: &Event, raw: &str, now: Stamp) -> Self {
         let peer = event.peer.as_ref().map(|peer| peer.name.as_deref().unwrap_or(&peer.id));
         let system = event.system.clone();
-        let document = Document::of_event(raw);
-        let mut annotations = annotations(&document, &event.title, &event.incident);
+        let identity =
+            AlertIdentity::new(&event.check, event.severity, &event.group.name, peer, system.as_deref())
+                .folded_into(event.quorum_incident.as_deref())
+                .after_flaps(event.flaps);
+        let (id, incident, document) = (event.id.clone(), event.incident.clone(), Document::of_event(raw));
+        let mut notification = Self::new(id, incident, event.state, identity, &event.title, document, now);
+        let annotations = &mut notification.annotations;
         annotations.insert("summary".into(), clipped(&printable(&event.summary), HEADLINE_MAX));
         let because = event.cause.iter().flat_map(|cause| &cause.because).map(|because| printable(because));
         let because: Vec<_> = because.collect();
@@ -116,31 +138,17 @@ impl Notification {
         if !advice.is_empty() {
             annotations.insert("description".into(), shortened(&advice.join("\n"), TEXT_MAX));
         }
-        let identity =
-            AlertIdentity::new(&event.check, event.severity, &event.group.name, peer, system.as_deref())
-                .folded_into(event.quorum_incident.as_deref())
-                .after_flaps(event.flaps);
+        let cause = event.cause.as_ref().map(|cause| cause.kind);
         Self {
             seq: event.seq,
             writer: event.monitor.instance.clone(),
-            has_gap: false,
-            written_ns: now.wall_ns(),
-            has_own_key: false,
             is_catch_up: event.recovered_at.is_some(),
             is_reminder: event.reason == Reason::Reminder,
-            is_known_down: event
-                .cause
-                .as_ref()
-                .is_some_and(|cause| [CauseKind::Crashed, CauseKind::Stopping].contains(&cause.kind)),
-            is_already_over: false,
-            id: event.id.clone(),
-            incident: event.incident.clone(),
-            state: event.state,
+            is_known_down: cause
+                .is_some_and(|kind| [CauseKind::Crashed, CauseKind::Stopping].contains(&kind)),
             since: parse_time_or_now(&event.since, now),
-            identity,
-            annotations,
-            document,
             system,
+            ..notification
         }
     }
 
@@ -173,19 +181,26 @@ impl Notification {
         let listed = Some(incident).filter(|_| incident.state != State::Resolved);
         let summary = listed.and_then(|listed| listed.summary.clone()).unwrap_or(summary);
         let quorum_incident = lost_quorum(incident, heartbeat);
-        let content = Content::Incident(IncidentChange {
+        let document = Document::new(Content::Incident(IncidentChange {
             id: id.clone(),
             timestamp: heartbeat.timestamp.clone(),
             summary,
             incident: incident.without_page(),
             quorum_incident: quorum_incident.map(str::to_owned),
             system: system.clone(),
-        });
+        }));
         let identity = AlertIdentity::of_incident(incident, heartbeat)
             .folded_into(quorum_incident)
             .after_flaps(listed.and_then(|listed| listed.flaps).unwrap_or(0));
-        let notification =
-            Self::new(id, incident.incident.clone(), incident.state, identity, &incident.check, content, now);
+        let notification = Self::new(
+            id,
+            incident.incident.clone(),
+            incident.state,
+            identity,
+            &incident.check,
+            document,
+            now,
+        );
         Self { seq: incident.seq, since: parse_time_or_now(&incident.since, now), system, ..notification }
     }
 
@@ -197,16 +212,16 @@ impl Notification {
         let headline = format!("recovery not confirmed. Monitoring is down, so {check} expired for {about}");
         let id = format!("{incident}.{seq}.resolved");
         let headline = &printable(&headline);
-        let content = Content::Incident(IncidentChange {
+        let document = Document::new(Content::Incident(IncidentChange {
             id: id.clone(),
             timestamp: now.to_string(),
             summary: SummaryParts { system: name, headline, ..SummaryParts::default() }.line(),
             incident: ActiveAlert { state: State::Resolved, ..known.clone() },
             quorum_incident: open.identity.quorum_incident.clone(),
             system: open.system.clone(),
-        });
+        }));
         let notification =
-            Self::new(id, incident.clone(), State::Resolved, open.identity.clone(), check, content, now);
+            Self::new(id, incident.clone(), State::Resolved, open.identity.clone(), check, document, now);
         Self { seq: *seq, system: open.system.clone(), ..notification }.with_unique_id(now)
     }
 
@@ -232,6 +247,11 @@ impl Notification {
             notification.annotations.insert("description".into(), rejection.advice().to_owned());
         }
         notification
+    }
+
+    /// Marks the notification as an update or the resolution of an alert that has fired.
+    pub(super) fn after_firing(self) -> Self {
+        Self { before: Some(State::Firing), ..self }
     }
 
     /// Appends a timestamp to the ID, so that receivers don't drop this notification as a duplicate of an
@@ -260,14 +280,14 @@ impl Notification {
         let identity = AlertIdentity::new(code::META_006, Severity::Critical, group, None, system.as_deref());
         let incident = identity.quorum_key();
         let id = format!("{incident}.resolved.{}", now.wall_ns() / 1_000_000);
-        let content = Content::QuorumResolution(QuorumResolution {
+        let document = Document::new(Content::QuorumResolution(QuorumResolution {
             check: code::META_006.to_owned(),
             id: id.clone(),
             incident: incident.clone(),
             state: State::Resolved,
             summary: format!("meta group {group} has a quorum"),
-        });
-        let notification = Self::new(id, incident, State::Resolved, identity, code::META_006, content, now);
+        }));
+        let notification = Self::new(id, incident, State::Resolved, identity, code::META_006, document, now);
         Self { has_own_key: true, system, ..notification }
     }
 
@@ -287,15 +307,15 @@ impl Notification {
     /// the same people.
     pub(super) fn of_test(now: Stamp) -> Self {
         let id = format!("test.{}", now.wall_ns() / 1_000_000);
-        let content = Content::Test(OwnAlert {
+        let document = Document::new(Content::Test(OwnAlert {
             id: id.clone(),
             timestamp: now.to_string(),
             summary: "this is a test alert from metawatch. No action is needed".to_owned(),
             since: now.to_string(),
             ..OwnAlert::default()
-        });
+        }));
         let identity = AlertIdentity::new(code::META_001, Severity::Critical, "test", Some("test"), None);
-        Self::new(id.clone(), id, State::Firing, identity, "a test", content, now)
+        Self::new(id.clone(), id, State::Firing, identity, "a test", document, now)
     }
 
     pub(super) fn summary(&self) -> &str {
@@ -315,7 +335,7 @@ impl Notification {
             SummaryParts { system: &name, headline, brief_headlines, ..SummaryParts::default() }.line();
         let incident = format!("quiet.{}", system.as_deref().unwrap_or_default());
         let id = format!("{incident}.{}.{after_ms}", state.as_str());
-        let content = Content::Quiet(OwnAlert {
+        let document = Document::new(Content::Quiet(OwnAlert {
             id: id.clone(),
             timestamp: now.to_string(),
             state,
@@ -323,10 +343,10 @@ impl Notification {
             since: since.to_string(),
             system: system.clone(),
             ..OwnAlert::default()
-        });
+        }));
         let identity = AlertIdentity::new(QUIET, Severity::Critical, "", None, system.as_deref());
         let mut notification =
-            Self::new(id, incident, state, identity, "no heartbeats from metawatch", content, now);
+            Self::new(id, incident, state, identity, "no heartbeats from metawatch", document, now);
         notification.annotations.insert("description".into(), QUIET_ADVICE.to_owned());
         Self { since, system, ..notification }
     }

@@ -6,12 +6,30 @@
 //! is healthy after an outage, we send their resolutions to PagerDuty and Alertmanager, which both ignore the
 //! resolution of an alert that isn't open.
 
+use std::collections::BTreeSet;
+
+use super::ALERTS_MAX;
+use super::alerts::Alerts;
 use super::notification::Notification;
-use super::systems::{Orphans, SystemId};
-use super::{ALERTS_MAX, Forward};
+use super::resolutions::Coverage;
+use super::systems::{SystemId, Systems};
 use crate::base::stamp::Stamp;
 use crate::message::incidents::SYSTEMS_MAX;
 use crate::message::{EventGroup, Heartbeat};
+
+/// Tracks pages that another forwarder may have left open, to resolve them once the system's groups are
+/// healthy.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Orphans {
+    /// Whether the system has had an outage since our start.
+    had_outage: bool,
+    /// Whether the last outage may have been a partition, and not just a crashed or stopped server.
+    pub(super) possible_partition: bool,
+    /// The groups for which we have already resolved other forwarders' pages since their last outage.
+    swept: BTreeSet<String>,
+    /// The resolutions that another forwarder may have missed.
+    resolutions: Vec<Notification>,
+}
 
 impl Orphans {
     /// Records an outage of a meta group, or of the whole system if `group` is `None`, so that other
@@ -33,86 +51,77 @@ impl Orphans {
     }
 }
 
-impl Forward {
-    /// Resolves pages that other forwarders may have left open, in the groups that this heartbeat shows to be
-    /// healthy again. The heartbeat must have arrived on time, because a delayed one may predate a new
-    /// outage.
-    pub(super) fn resolve_orphans(&mut self, heartbeat: &Heartbeat, now: Stamp) {
-        let aliases = heartbeat.system_aliases.iter().take(SYSTEMS_MAX).cloned().map(Some);
-        let ids: Vec<SystemId> = [heartbeat.system.clone()].into_iter().chain(aliases).collect();
-        let mut orphans = std::mem::take(&mut self.systems.entry(&heartbeat.system).orphans);
-        for (_, former) in
-            self.systems.iter_mut().filter(|(id, it)| it.orphans.had_outage && ids.contains(id))
-        {
-            orphans.record_outage(None);
-            orphans.possible_partition |= former.orphans.possible_partition;
-            std::mem::take(&mut former.orphans)
-                .resolutions
-                .into_iter()
-                .for_each(|resolution| orphans.record_resolution(resolution));
-        }
-        // Count an unreachable site as an outage, because its forwarders may open pages that we never learn
-        // of.
-        for group in heartbeat.groups.iter().filter(|group| group.is_unreachable()) {
-            orphans.possible_partition |= orphans.swept.contains(&group.name);
-            orphans.record_outage(Some(&group.name));
-        }
-        orphans.swept.retain(|name| heartbeat.groups.iter().any(|group| group.name == *name));
-        let unswept = heartbeat.groups.iter().filter(|group| !orphans.swept.contains(&group.name));
-        let healthy: Vec<String> = unswept
-            .filter(|group| self.is_healthy(group, heartbeat, &ids))
-            .map(|group| group.name.clone())
-            .collect();
-        // `MetawatchQuiet` covers every group, so one healthy group is not enough to resolve it.
-        let is_settled = |group: &EventGroup| {
-            heartbeat.is_unreachable_without_suspects(group)
-                || self.is_healthy(group, heartbeat, &ids)
-                || self.has_page_in(group)
-        };
-        let resolves_silence = !healthy.is_empty() && heartbeat.groups.iter().all(is_settled);
-        let is_over = |resolution: &mut Notification| match &resolution.identity.group {
-            Some(name) if heartbeat.groups.iter().any(|group| group.name == *name) => healthy.contains(name),
-            Some(_) => heartbeat.calm && !self.open_incidents.contains_key(&resolution.incident),
-            None => resolves_silence,
-        };
-        let mut due: Vec<Notification> = orphans.resolutions.extract_if(.., is_over).collect();
-        for id in ids {
-            due.extend(
-                healthy.iter().map(|group| Notification::of_quorum_resolution(id.clone(), group, now)),
-            );
-            due.extend(
-                resolves_silence
-                    .then(|| Notification::of_heartbeats_resumed(self.heartbeat_gap(id, now), now)),
-            );
-        }
-        for resolution in due {
-            self.revision += 1;
-            self.receivers.iter_mut().for_each(|receiver| receiver.enqueue_precaution(&resolution, now));
-            // Send the resolution to Alertmanager only after a possible partition, not after our own startup
-            // or a plain crash. Alertmanager expires alerts by itself within minutes, and a needless
-            // resolution delays the next page with the same labels.
-            if orphans.possible_partition {
-                self.resolve_foreign_alert(resolution, now);
-            }
-        }
-        let is_all_over =
-            !healthy.is_empty() && orphans.resolutions.is_empty() && self.lasting_pages().next().is_none();
-        orphans.possible_partition &= !is_all_over;
-        orphans.swept.extend(healthy);
-        self.systems.entry(&heartbeat.system).orphans = orphans;
+/// Returns the resolutions of pages that other forwarders may have left open, in the groups that this heartbeat
+/// shows to be healthy again, and whether the outage may have been a partition. The heartbeat must have arrived
+/// on time, because a delayed one may predate a new outage.
+pub(super) fn take_resolutions(
+    heartbeat: &Heartbeat,
+    systems: &mut Systems,
+    coverage: Coverage<'_>,
+    now: Stamp,
+) -> (Vec<Notification>, bool) {
+    let aliases = heartbeat.system_aliases.iter().take(SYSTEMS_MAX).cloned().map(Some);
+    let ids: Vec<SystemId> = [heartbeat.system.clone()].into_iter().chain(aliases).collect();
+    let mut orphans = std::mem::take(&mut systems.entry(&heartbeat.system).orphans);
+    for (_, former) in systems.iter_mut().filter(|(id, it)| it.orphans.had_outage && ids.contains(id)) {
+        orphans.record_outage(None);
+        orphans.possible_partition |= former.orphans.possible_partition;
+        std::mem::take(&mut former.orphans)
+            .resolutions
+            .into_iter()
+            .for_each(|resolution| orphans.record_resolution(resolution));
     }
+    // Count an unreachable site as an outage, because its forwarders may open pages that we never learn
+    // of.
+    for group in heartbeat.groups.iter().filter(|group| group.is_unreachable()) {
+        orphans.possible_partition |= orphans.swept.contains(&group.name);
+        orphans.record_outage(Some(&group.name));
+    }
+    orphans.swept.retain(|name| heartbeat.groups.iter().any(|group| group.name == *name));
+    let unswept = heartbeat.groups.iter().filter(|group| !orphans.swept.contains(&group.name));
+    let healthy: Vec<String> = unswept
+        .filter(|group| is_healthy(group, heartbeat, &ids, coverage.alerts))
+        .map(|group| group.name.clone())
+        .collect();
+    // `MetawatchQuiet` covers every group, so one healthy group is not enough to resolve it.
+    let is_settled = |group: &EventGroup| {
+        heartbeat.is_unreachable_without_suspects(group)
+            || is_healthy(group, heartbeat, &ids, coverage.alerts)
+            || coverage.has_page_in(group)
+    };
+    let resolves_silence = !healthy.is_empty() && heartbeat.groups.iter().all(is_settled);
+    let is_over = |resolution: &mut Notification| match &resolution.identity.group {
+        Some(name) if heartbeat.groups.iter().any(|group| group.name == *name) => healthy.contains(name),
+        Some(_) => heartbeat.calm && !coverage.alerts.open_incidents().contains_key(&resolution.incident),
+        None => resolves_silence,
+    };
+    let mut due: Vec<Notification> = orphans.resolutions.extract_if(.., is_over).collect();
+    for id in ids {
+        due.extend(healthy.iter().map(|group| Notification::of_quorum_resolution(id.clone(), group, now)));
+        due.extend(
+            resolves_silence
+                .then(|| Notification::of_heartbeats_resumed(systems.heartbeat_gap(id, now), now)),
+        );
+    }
+    let possible_partition = orphans.possible_partition;
+    let is_all_over =
+        !healthy.is_empty() && orphans.resolutions.is_empty() && coverage.lasting_pages().next().is_none();
+    orphans.possible_partition &= !is_all_over;
+    orphans.swept.extend(healthy);
+    systems.entry(&heartbeat.system).orphans = orphans;
+    (due, possible_partition)
+}
 
-    /// Whether the heartbeat shows a group as healthy (`calm`), or at least with all its peers online.
-    fn is_healthy(&self, group: &EventGroup, heartbeat: &Heartbeat, ids: &[SystemId]) -> bool {
-        // If the heartbeat omits a page that is open here, it may predate the event that opened the page, so
-        // it doesn't prove that the group is healthy.
-        let is_listed = |incident: &String| heartbeat.active.iter().any(|it| it.incident == *incident);
-        let mut pages = self.open_incidents.iter().filter(|(_, open)| {
-            open.is_page()
-                && ids.contains(&open.system)
-                && open.identity.group.as_ref().is_none_or(|name| *name == group.name)
-        });
-        !pages.any(|(incident, _)| heartbeat.calm || !is_listed(incident))
-            && ((heartbeat.calm && !group.is_unreachable()) || heartbeat.shows_every_peer_online(group))
-    }
+/// Whether the heartbeat shows a group as healthy (`calm`), or at least with all its peers online.
+fn is_healthy(group: &EventGroup, heartbeat: &Heartbeat, ids: &[SystemId], alerts: &Alerts) -> bool {
+    // If the heartbeat omits a page that is open here, it may predate the event that opened the page, so
+    // it doesn't prove that the group is healthy.
+    let is_listed = |incident: &String| heartbeat.active.iter().any(|it| it.incident == *incident);
+    let mut pages = alerts.open_incidents().iter().filter(|(_, open)| {
+        open.is_page()
+            && ids.contains(&open.system)
+            && open.identity.group.as_ref().is_none_or(|name| *name == group.name)
+    });
+    !pages.any(|(incident, _)| heartbeat.calm || !is_listed(incident))
+        && ((heartbeat.calm && !group.is_unreachable()) || heartbeat.shows_every_peer_online(group))
 }

@@ -8,9 +8,11 @@
 use std::time::Duration;
 
 use super::Forward;
-use super::receiver::ReceiverBacklog;
+use super::dispatcher::Dispatcher;
+use super::receiver::alertmanagers;
+use super::systems::Systems;
+use crate::base::log::Line;
 use crate::base::stamp::Stamp;
-use crate::watcher::daemon::Line;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// How long a critical notification may stay undelivered before the pings to the dead man's switch stop.
@@ -56,7 +58,7 @@ impl PingSchedule {
             let line = Line::error(text.to_owned()).hint("allow the subscription, and restart the forwarder");
             return self.withhold(Withheld::HeartbeatsDenied, line);
         }
-        match forward.longest_wait(now) {
+        match longest_wait(&forward.dispatcher, &forward.systems, now) {
             Some((since, receiver)) if now.since(since) >= WAIT_MAX => {
                 let text =
                     format!("pausing pings: {receiver} has not accepted a critical alert for 1 minute");
@@ -109,28 +111,22 @@ pub(crate) fn outcome(status: u16, body: &[u8]) -> Result<(), String> {
     }
 }
 
-impl Forward {
-    /// Finds the oldest undelivered critical notification. Returns the time at which it started waiting, and
-    /// the name of its receiver.
-    fn longest_wait(&self, now: Stamp) -> Option<(Stamp, &str)> {
-        let (mut waits, mut alertmanagers) = (Vec::new(), Vec::new());
-        for receiver in &self.receivers {
-            match &receiver.backlog {
-                ReceiverBacklog::States(posted) => alertmanagers.push(posted),
-                ReceiverBacklog::Events(queue) => {
-                    let since = queue.critical_waiting_since(&self.systems, now);
-                    waits.extend(since.map(|since| (since, receiver.name.as_str())));
-                }
-            }
-        }
-        // Any member of an Alertmanager cluster can notify, so an alert counts as delivered once one member
-        // has accepted it.
-        for alert in self.alerts.values() {
-            let at_each: Option<Vec<Stamp>> =
-                alertmanagers.iter().map(|it| it.critical_waiting_since(alert, &self.systems, now)).collect();
-            let since = at_each.into_iter().flatten().max_by_key(|at| at.steady_ns());
-            waits.extend(since.map(|since| (since, "Alertmanager")));
-        }
-        waits.into_iter().min_by_key(|(since, _)| since.steady_ns())
+/// Finds the oldest undelivered critical notification. Returns the time at which it started waiting, and
+/// the name of its receiver.
+fn longest_wait<'a>(dispatcher: &'a Dispatcher, systems: &Systems, now: Stamp) -> Option<(Stamp, &'a str)> {
+    let Dispatcher { receivers, alerts, .. } = dispatcher;
+    let mut waits = Vec::new();
+    for receiver in receivers {
+        let since = receiver.backlog.queue().and_then(|queue| queue.critical_waiting_since(systems, now));
+        waits.extend(since.map(|since| (since, receiver.name.as_str())));
     }
+    // Any member of an Alertmanager cluster can notify, so an alert counts as delivered once one member
+    // has accepted it.
+    for alert in alerts.iter() {
+        let at_each: Option<Vec<Stamp>> =
+            alertmanagers(receivers).map(|it| it.critical_waiting_since(alert, systems, now)).collect();
+        let since = at_each.into_iter().flatten().max_by_key(|at| at.steady_ns());
+        waits.extend(since.map(|since| (since, "Alertmanager")));
+    }
+    waits.into_iter().min_by_key(|(since, _)| since.steady_ns())
 }

@@ -36,8 +36,8 @@ pub(crate) enum SilenceCause {
 }
 
 impl SilenceCause {
-    pub(super) fn of_blind(heartbeat: &Heartbeat, rejection: Option<Rejection>) -> Self {
-        if let Some(rejection) = rejection {
+    pub(super) fn of_blind(heartbeat: &Heartbeat) -> Self {
+        if let Some(rejection) = heartbeat.credentials_rejected {
             return Self::WatcherRejected(rejection);
         }
         match (heartbeat.epoch.ended.as_str(), heartbeat.epoch.heard) {

@@ -2,13 +2,24 @@
 
 pub(super) mod evidence;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::ALERTS_MAX;
-use super::notification::Notification;
-use super::silence_cause::{ConnectionStatus, SilenceCause};
+use super::blind::Blindness;
+use super::notification::{HeartbeatGap, system_name};
+use super::orphans::Orphans;
+use super::silence::Silence;
+use crate::base::name::printable;
 use crate::base::stamp::Stamp;
+use crate::message::Heartbeat;
+use crate::message::incidents::Incidents;
+use crate::publish::system::looks_generated;
 use evidence::LastHeartbeat;
+
+/// A system that has been silent for this long while another still sends heartbeats is considered renamed or
+/// removed.
+const GONE_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
 /// The ID of a system; `None` for watchers that don't send one.
 pub(super) type SystemId = Option<String>;
@@ -43,86 +54,53 @@ impl SystemState {
     }
 }
 
-/// The open `MetawatchQuiet` alert of a system.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Silence {
-    /// When the last heartbeat arrived.
-    pub(super) since: Stamp,
-    /// Whether the alert was restored from the state file, rather than opened by this process.
-    pub(super) is_restored: bool,
-    /// The cause that the alert's summary currently gives.
-    pub(super) cause: SilenceCause,
-    /// When the alert was last sent or re-triggered.
-    pub(super) posted_at: Stamp,
+/// What the forwarder has learned from the watchers' messages.
+#[derive(Clone, Debug)]
+pub(super) struct Systems {
+    /// When the forwarder started. `incidents` counts time from here.
+    pub(super) started: Stamp,
+    /// The incidents that the watchers have reported, whether or not they were forwarded yet.
+    pub(super) incidents: Incidents,
+    states: BTreeMap<SystemId, SystemState>,
 }
-
-impl Silence {
-    pub(super) fn restored(since: Stamp, now: Stamp) -> Self {
-        Self {
-            since,
-            is_restored: true,
-            cause: SilenceCause::NoHeartbeats(ConnectionStatus::Up),
-            posted_at: now,
-        }
-    }
-}
-
-/// A period in which heartbeats arrive, but their watcher sees no meta group peer (it is "blind").
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Blindness {
-    pub(super) cause: SilenceCause,
-    /// When the first heartbeat from the blind watcher arrived.
-    pub(super) since: Stamp,
-    /// When the blind watcher counts as stopped, unless it sends another heartbeat.
-    pub(super) until: Stamp,
-}
-
-/// Tracks pages that another forwarder may have left open, to resolve them once the system's groups are
-/// healthy.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Orphans {
-    /// Whether the system has had an outage since our start.
-    pub(super) had_outage: bool,
-    /// Whether the last outage may have been a partition, and not just a crashed or stopped server.
-    pub(super) possible_partition: bool,
-    /// The groups for which we have already resolved other forwarders' pages since their last outage.
-    pub(super) swept: BTreeSet<String>,
-    /// The resolutions that another forwarder may have missed.
-    pub(super) resolutions: Vec<Notification>,
-}
-
-#[derive(Clone, Debug, Default)]
-pub(super) struct Systems(BTreeMap<SystemId, SystemState>);
 
 impl Systems {
+    pub(super) fn new(started: Stamp) -> Self {
+        Self { started, incidents: Incidents::default(), states: BTreeMap::new() }
+    }
+
+    pub(super) fn uptime(&self, now: Stamp) -> Duration {
+        now.since(self.started)
+    }
+
     pub(super) fn get(&self, id: &SystemId) -> Option<&SystemState> {
-        self.0.get(id)
+        self.states.get(id)
     }
 
     pub(super) fn get_mut(&mut self, id: &SystemId) -> Option<&mut SystemState> {
-        self.0.get_mut(id)
+        self.states.get_mut(id)
     }
 
     /// Returns the state of a system, inserting it if it is new. If the table is full, an inactive system is
     /// evicted first: one that isn't expected to send heartbeats and has no open `MetawatchQuiet` alert.
     pub(super) fn entry(&mut self, id: &SystemId) -> &mut SystemState {
-        if self.0.len() >= ALERTS_MAX && !self.0.contains_key(id) {
+        if self.states.len() >= ALERTS_MAX && !self.states.contains_key(id) {
             let least = self
                 .iter()
                 .min_by_key(|(_, it)| (it.evidence.is_some(), it.silence.is_some(), it.last_heartbeat_ms));
             if let Some(least) = least.map(|(id, _)| id.clone()) {
-                self.0.remove(&least);
+                self.states.remove(&least);
             }
         }
-        self.0.entry(id.clone()).or_default()
+        self.states.entry(id.clone()).or_default()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&SystemId, &SystemState)> {
-        self.0.iter()
+        self.states.iter()
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&SystemId, &mut SystemState)> {
-        self.0.iter_mut()
+        self.states.iter_mut()
     }
 
     /// Returns the system IDs for which `value` returns `Some`, each with that value.
@@ -131,7 +109,7 @@ impl Systems {
     }
 
     pub(super) fn silences(&self) -> impl Iterator<Item = &Silence> {
-        self.0.values().filter_map(|system| system.silence.as_ref())
+        self.states.values().filter_map(|system| system.silence.as_ref())
     }
 
     pub(super) fn is_silent(&self, id: &SystemId) -> bool {
@@ -139,6 +117,84 @@ impl Systems {
     }
 
     pub(super) fn has_unmonitored(&self) -> bool {
-        self.0.values().any(|system| system.is_unmonitored)
+        self.states.values().any(|system| system.is_unmonitored)
     }
+
+    pub(super) fn learn_name(&mut self, heartbeat: &Heartbeat) {
+        let name = &mut self.entry(&heartbeat.system).name;
+        let is_first = name.is_none() && !heartbeat.groups.is_empty();
+        // The system's display name can come from its cluster names. A group in which no peer responds lists
+        // no clusters, so it must not overwrite a known name.
+        if is_first || heartbeat.groups.iter().any(|group| !group.clusters.is_empty()) {
+            *name = Some(system_name(heartbeat));
+        }
+    }
+
+    /// Returns a system's display name, which is its ID until a heartbeat has shown a meta group.
+    pub(super) fn name_of(&self, id: &SystemId) -> String {
+        let name = self.get(id).and_then(|system| system.name.clone());
+        name.unwrap_or_else(|| printable(id.as_deref().unwrap_or_default()).into_owned())
+    }
+
+    pub(super) fn heartbeat_gap(&self, system: SystemId, now: Stamp) -> HeartbeatGap {
+        let after_ms =
+            self.get(&system).and_then(|it| it.last_heartbeat_ms).unwrap_or(now.wall_ns() / 1_000_000);
+        HeartbeatGap { name: self.name_of(&system), after_ms, system }
+    }
+
+    /// Stops waiting for heartbeats that will never arrive, because the system was renamed or has expired, or
+    /// the subscription is denied (`is_deaf`). A resolution normally waits for a heartbeat to confirm it, and would
+    /// otherwise never be sent.
+    pub(super) fn forget_evidence(&mut self, is_deaf: bool, keep: Duration, now: Stamp) {
+        for (id, system) in &mut self.states {
+            let is_awaited = match system.silence {
+                Some(silence) => now.since(silence.since) < keep,
+                None => !is_deaf && self.incidents.follows(id),
+            };
+            if !is_awaited {
+                system.evidence = None;
+            }
+        }
+    }
+
+    /// Returns the systems that have been unmonitored for `keep`, which means that there are no heartbeats, or
+    /// that the watcher sees no peers.
+    pub(super) fn take_expired(&mut self, keep: Duration, now: Stamp) -> Vec<SystemId> {
+        let (mut expired, uptime) = (Vec::new(), self.uptime(now));
+        for (id, system) in &mut self.states {
+            let is_still_unmonitored = uptime >= keep && std::mem::take(&mut system.is_unmonitored);
+            if is_still_unmonitored || system.silence.is_some_and(|silence| now.since(silence.since) >= keep)
+            {
+                expired.push(id.clone());
+            }
+        }
+        expired
+    }
+
+    /// Returns the silent systems that were renamed or removed, each with the time of its last heartbeat.
+    /// `live` has just sent a heartbeat.
+    pub(super) fn gone(&self, live: &SystemId, keep: Duration, now: Stamp) -> Vec<(SystemId, Stamp)> {
+        let Some(live) = self.get(live) else { return Vec::new() };
+        let gone = self.iter().filter(|(id, system)| is_gone(id, system, live, keep, now));
+        gone.filter_map(|(id, system)| Some((id.clone(), system.silence?.since))).collect()
+    }
+
+    /// Treats a system as monitored if heartbeats are expected from it. Its pages must not expire before
+    /// `MetawatchQuiet` has fired to replace them.
+    pub(super) fn keep_alerts_of_expected(&mut self) {
+        for (id, system) in &mut self.states {
+            system.is_unmonitored &= !self.incidents.follows(id);
+        }
+    }
+}
+
+/// Whether a silent system was renamed or removed. An unnamed system gets a new ID when all its servers and
+/// state files are replaced. We detect this when heartbeats with the old ID stop, and heartbeats with a new
+/// ID and the same cluster names then begin.
+fn is_gone(id: &SystemId, silent: &SystemState, live: &SystemState, keep: Duration, now: Stamp) -> bool {
+    let Some(silence) = silent.silence else { return false };
+    let is_replaced = id.as_deref().is_some_and(looks_generated)
+        && silent.name == live.name
+        && live.first_heartbeat_at.is_some_and(|at| !silence.since.has_reached(at));
+    now.since(silence.since) >= if is_replaced { keep } else { keep.max(GONE_AFTER) }
 }

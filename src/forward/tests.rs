@@ -10,9 +10,9 @@ use super::document::Document;
 use super::message::Message;
 use super::webhook::LANE_MAX;
 use super::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind};
+use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 use crate::message::{ActiveAlert, Event, Heartbeat, Severity, State};
-use crate::watcher::daemon::Line;
 
 mod chat;
 mod delivery_log;

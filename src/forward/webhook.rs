@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::answer::{RETRY_MAX, parked};
+use super::answer::{REJECTED_WARNING_RETRY, RETRY_MAX};
 use super::document::Document;
 use super::pacing::{Pacer, Priority};
 use super::systems::Systems;
@@ -150,8 +150,6 @@ pub(super) struct WebhookQueue {
     bytes: usize,
     /// Whether the last post was not accepted.
     is_failing: bool,
-    /// How many events were replaced by a newer one of their incident.
-    pub(super) superseded: u64,
     /// How many events were dropped because there were too many incidents.
     pub(super) dropped: u64,
 }
@@ -230,7 +228,6 @@ impl WebhookQueue {
         if outdated.contains(&0) {
             (queue.rejections, queue.delayed_until) = (0, None);
         }
-        self.superseded += outdated.len() as u64;
         !outdated.is_empty()
     }
 
@@ -347,9 +344,8 @@ impl WebhookQueue {
         let replaced = queue.is_replaced || (again && newer);
         if replaced {
             self.pop(&name);
-            self.superseded += 1;
         } else {
-            let longest = if queue.is_critical() { RETRY_MAX } else { parked() };
+            let longest = if queue.is_critical() { RETRY_MAX } else { REJECTED_WARNING_RETRY };
             queue.delayed_until = Some(now.plus(if newer { SUPERSEDED_RETRY } else { longest }));
         }
         Some(RejectionOutcome { id, again, replaced })

@@ -60,7 +60,7 @@ impl Harness {
         let saved = self.forward.save();
         self.now += seconds;
         self.forward = with_audiences().forward;
-        self.forward.started = at(self.now);
+        self.forward.systems.started = at(self.now);
         self.forward.restore(saved, at(self.now));
         self.forward.hold_restored_pages(at(self.now));
         self.posts.clear();
@@ -221,7 +221,7 @@ fn restored_alert_expires_only_after_missing_heartbeats_are_reported() {
         (harness.posts, harness.forward.deaf) = (earlier, deaf);
         harness.forward.rules.keep = Duration::from_secs(5);
         harness.pass(10, None);
-        assert!(harness.forward.is_page("a"));
+        assert!(harness.forward.dispatcher.alerts.is_page("a"));
         harness.pass(60, None);
         assert_eq!(harness.at_pagerduty(), (vec![in_the_end.to_owned()], false));
     }
@@ -331,7 +331,7 @@ fn watcher_that_sees_no_peers_resolves_no_alerts() {
 fn system_without_meta_group_does_not_page() {
     let mut harness = with_audiences();
     harness.pass(130, Some(&heartbeat_with_groups(&[], &[])));
-    assert_eq!(harness.posts, []);
+    assert!(harness.posts.is_empty(), "{:?}", harness.posts);
 }
 
 #[test]

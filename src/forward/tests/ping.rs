@@ -184,7 +184,7 @@ fn disconnected_forwarder_pings_only_if_receiver_works() {
 fn restart_with_undelivered_alert_does_not_ping() {
     for (mut it, failure, case) in failing_receivers() {
         it.outage(200, |_| failure.clone());
-        let kind = match it.harness.forward.receivers[0].backlog.queue() {
+        let kind = match it.harness.forward.dispatcher.receivers[0].backlog.queue() {
             Some(_) => ReceiverKind::Webhook,
             None => ReceiverKind::Alertmanager,
         };

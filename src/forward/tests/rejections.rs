@@ -181,7 +181,7 @@ fn incidents_with_same_labels_are_bounded() {
         let lines = harness.forward.handle_event(&event, "{}", at(0));
         harness.record_lines(lines);
     }
-    assert_eq!(harness.forward.open_incidents.len(), 1_000);
+    assert_eq!(harness.forward.dispatcher.alerts.open_incidents().len(), 1_000);
     assert_eq!(harness.lines.len(), 1, "{:?}", harness.lines);
     harness.post(|_| OK);
     assert_eq!(harness.alerts().len(), 1);
@@ -200,7 +200,7 @@ fn critical_alerts_survive_warning_flood() {
     assert_eq!(first, ["MetawatchQuiet/critical", "META_001/critical"]);
     let keys = harness.all_keys();
     assert!(keys[0] == "page.1" && keys[1].starts_with("quiet."), "{:?}", &keys[..2]);
-    assert_eq!(harness.forward.incidents.state_of("page"), Some(State::Firing));
+    assert_eq!(harness.forward.systems.incidents.state_of("page"), Some(State::Firing));
 }
 
 #[test]

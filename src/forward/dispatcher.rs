@@ -1,0 +1,345 @@
+//! Takes notifications through the stages that end in the receivers' backlogs, and corrects those backlogs from
+//! heartbeats.
+
+use super::alerts::Alerts;
+use super::audience::{ReceiverAudience, Relevance};
+use super::held::{Arrival, HeldNotifications};
+use super::notification::{Batch, Notification, lost_quorum, parse_time_or_now};
+use super::orphans;
+use super::receiver::Receiver;
+use super::resolutions::{Coverage, DeferredResolutions};
+use super::systems::{SystemId, Systems};
+use crate::base::log::Line;
+use crate::base::stamp::Stamp;
+use crate::message::{ActiveAlert, Event, Heartbeat, Severity, State};
+use crate::publish::history::{HistoryReply, IncidentRecord};
+
+/// The notifications that are on their way, the alerts that they have opened, and the receivers.
+#[derive(Clone, Debug)]
+pub(super) struct Dispatcher {
+    only_firing: bool,
+    pub(super) held: HeldNotifications,
+    pub(super) deferred: DeferredResolutions,
+    pub(super) alerts: Alerts,
+    pub(super) receivers: Vec<Receiver>,
+    /// Incremented by every change that should be written to the state file.
+    pub(super) revision: u64,
+}
+
+impl Dispatcher {
+    pub(super) fn new(receivers: Vec<Receiver>, only_firing: bool) -> Self {
+        Self {
+            only_firing,
+            held: HeldNotifications::default(),
+            deferred: DeferredResolutions::default(),
+            alerts: Alerts::default(),
+            receivers,
+            revision: 0,
+        }
+    }
+
+    fn coverage(&self) -> Coverage<'_> {
+        Coverage { alerts: &self.alerts, held: &self.held, deferred: &self.deferred }
+    }
+
+    /// Passes a notification to `defer_resolution`, unless it is held because its alert may already be over.
+    pub(super) fn hold_if_late(
+        &mut self,
+        notification: Notification,
+        arrival: Arrival,
+        systems: &mut Systems,
+        now: Stamp,
+    ) -> Vec<Line> {
+        self.revision += 1;
+        let is_page = self.alerts.is_page(&notification.incident);
+        let batch = self.held.hold_if_late(notification, arrival, is_page, systems.uptime(now), now);
+        batch.map_or_else(Vec::new, |batch| self.defer_resolution(batch, systems, now))
+    }
+
+    /// Releases the held notifications whose deadline has passed.
+    pub(super) fn release_overdue(&mut self, systems: &mut Systems, now: Stamp) -> Vec<Line> {
+        let overdue = self.held.release_overdue(systems.uptime(now), now);
+        overdue.into_iter().flat_map(|batch| self.defer_resolution(batch, systems, now)).collect()
+    }
+
+    /// Passes a batch to `fan_out`, unless it resolves a lost quorum or `MetawatchQuiet`, or must wait behind
+    /// such a resolution.
+    pub(super) fn defer_resolution(&mut self, batch: Batch, systems: &mut Systems, now: Stamp) -> Vec<Line> {
+        self.revision += 1;
+        let Some(batch) = self.deferred.defer(batch, &self.alerts) else { return Vec::new() };
+        // If the incident pages again, its deferred resolution must go first.
+        let mut lines = self.send_deferred(&batch.last.incident, systems, now);
+        lines.extend(self.fan_out_batch(batch, systems, now));
+        lines
+    }
+
+    /// Sends each deferred resolution once the remaining faults have their own pages. `heartbeat`, if given,
+    /// has just arrived on time.
+    pub(super) fn send_due_resolutions(
+        &mut self,
+        heartbeat: Option<&Heartbeat>,
+        systems: &mut Systems,
+        now: Stamp,
+    ) -> Vec<Line> {
+        let due = self.coverage().due(heartbeat, systems, now);
+        let lines = due.iter().flat_map(|incident| self.send_deferred(incident, systems, now)).collect();
+        self.deferred.pause_repetitions(&mut self.alerts, &self.held, now);
+        lines
+    }
+
+    /// Sends the due resolutions of systems from which no heartbeat is expected.
+    pub(super) fn send_unwatched_resolutions(&mut self, systems: &mut Systems, now: Stamp) -> Vec<Line> {
+        let due = self.coverage().due_unwatched(systems, now);
+        due.iter().flat_map(|incident| self.send_deferred(incident, systems, now)).collect()
+    }
+
+    /// Sends an incident's deferred resolution, if it has one.
+    pub(super) fn send_deferred(&mut self, incident: &str, systems: &mut Systems, now: Stamp) -> Vec<Line> {
+        let Some((batch, later)) = self.deferred.take(incident) else { return Vec::new() };
+        let mut lines = self.fan_out_batch(batch, systems, now);
+        lines.extend(later.into_iter().flat_map(|notification| self.fan_out(notification, systems, now)));
+        lines
+    }
+
+    fn fan_out_batch(
+        &mut self,
+        Batch { earlier, last }: Batch,
+        systems: &mut Systems,
+        now: Stamp,
+    ) -> Vec<Line> {
+        let identity =
+            |alerts: &Alerts| alerts.open_incidents().get(&last.incident).map(|open| open.identity.clone());
+        let posted = identity(&self.alerts);
+        let mut lines: Vec<Line> =
+            earlier.into_iter().flat_map(|notification| self.fan_out(notification, systems, now)).collect();
+        let unposted = identity(&self.alerts)
+            .filter(|identity| last.is_already_over && posted.as_ref() != Some(identity));
+        lines.extend(self.fan_out(last, systems, now));
+        if let Some(identity) = unposted {
+            self.alerts.fire_as_brief_warning(&identity, now);
+        }
+        lines
+    }
+
+    /// Applies a notification to the open alerts, and offers it to every receiver.
+    pub(super) fn fan_out(
+        &mut self,
+        notification: Notification,
+        systems: &mut Systems,
+        now: Stamp,
+    ) -> Vec<Line> {
+        self.revision += 1;
+        if notification.state == State::Firing
+            && notification.identity.is_critical()
+            && !notification.is_known_down
+            && !self.alerts.is_page(&notification.incident)
+        {
+            systems.entry(&notification.system).orphans.possible_partition = true;
+        }
+        let open = self.alerts.open_incidents().get(&notification.incident);
+        let relevance = Relevance::of(&notification, open, self.only_firing);
+        let notification = Notification { identity: self.alerts.identity_for(&notification), ..notification };
+        self.receivers
+            .iter_mut()
+            .for_each(|receiver| receiver.enqueue_if_wanted(&notification, relevance, now));
+        match notification.state {
+            State::Resolved => self.close(notification, systems, now),
+            State::Firing | State::Suspected if relevance.is_wanted => {
+                return self.open(notification, systems, now);
+            }
+            State::Firing | State::Suspected => {}
+        }
+        Vec::new()
+    }
+
+    /// Adds an incident to the open alerts, or updates it.
+    fn open(&mut self, notification: Notification, systems: &Systems, now: Stamp) -> Vec<Line> {
+        // Alertmanager counts `group_wait` from `startsAt`, so a recurring fault needs a new start time.
+        let reopened_at = systems.incidents.reopened_at(&notification.incident);
+        let since = reopened_at.map_or(notification.since, |at| parse_time_or_now(at, now));
+        self.alerts.upsert(notification, since, &mut self.receivers, now)
+    }
+
+    /// Removes a resolved incident from the open alerts.
+    fn close(&mut self, resolution: Notification, systems: &mut Systems, now: Stamp) {
+        let was_page = self.alerts.is_page(&resolution.incident);
+        self.alerts.annotate_removal(&resolution);
+        self.alerts.remove_incident(&resolution.incident, now);
+        if resolution.identity.is_quorum()
+            && was_page
+            && !self.coverage().has_quorum_page(&resolution.identity.quorum_key())
+        {
+            let shared = resolution.with_incident(resolution.identity.quorum_key());
+            self.enqueue_at_pagers(&shared, now);
+        }
+        if !resolution.identity.is_page() || resolution.is_catch_up {
+            return;
+        }
+        // If another forwarder may have this page open, keep the resolution for `orphans` to post later.
+        // There are two such cases: we never opened the page ourselves, or the outage continues and a
+        // partitioned forwarder could reopen the page.
+        if !was_page || self.coverage().lasting_pages().next().is_some() {
+            systems.entry(&resolution.system).orphans.record_resolution(resolution);
+        } else {
+            systems.entry(&resolution.system).orphans.record_outage(resolution.identity.group.as_deref());
+        }
+    }
+
+    /// Queues a notification for PagerDuty receivers only.
+    pub(super) fn enqueue_at_pagers(&mut self, notification: &Notification, now: Stamp) {
+        let pagers = self.receivers.iter_mut().filter(|it| it.audience == ReceiverAudience::Pager);
+        pagers.for_each(|pager| pager.enqueue(notification, now));
+    }
+
+    /// Updates the open alerts from a heartbeat that arrived on time, and then posts whatever each receiver is
+    /// missing.
+    ///
+    /// Core NATS delivers at most once, so a forwarder that only relayed events could miss a page or leave it
+    /// open. There is only a difference if an event was missed or dropped, or if a receiver is new.
+    pub(super) fn reconcile(
+        &mut self,
+        heartbeat: &Heartbeat,
+        systems: &mut Systems,
+        now: Stamp,
+    ) -> Vec<Line> {
+        for posted in self.receivers.iter_mut().filter_map(|receiver| receiver.backlog.states_mut()) {
+            posted.last_heartbeat_at = Some(now);
+        }
+        let mut lines = Vec::new();
+        for listed in &heartbeat.active {
+            let notification = || Notification::of_incident(listed, heartbeat, now);
+            if self.has_expired(listed, systems) {
+                lines.extend(self.open(notification(), systems, now));
+                // Nothing has changed if too many alerts are open.
+                self.revision += u64::from(self.alerts.open_incidents().contains_key(&listed.incident));
+            }
+            if self.alerts.has_outlasted_quorum(listed, lost_quorum(listed, heartbeat).is_some()) {
+                // The alert now pages by itself. Give it a unique ID, because a webhook may have received the
+                // original ID while the alert was only a symptom of a lost quorum, and would drop the page as
+                // a duplicate.
+                let page = notification().with_unique_id(now).after_firing();
+                lines.extend(self.defer_resolution(page.into(), systems, now));
+            }
+            if self.alerts.is_page(&listed.incident) && !self.deferred.contains(&listed.incident) {
+                self.post_missing_page(notification(), heartbeat.shows_quorum_of(&listed.group), now);
+            }
+        }
+        lines.extend(self.send_due_resolutions(Some(heartbeat), systems, now));
+        self.post_missing_resolutions(heartbeat, systems, now);
+        self.resolve_orphans(heartbeat, systems, now);
+        lines
+    }
+
+    /// Whether the heartbeat lists an alert that we closed because no heartbeats arrived for `--keep`.
+    fn has_expired(&self, listed: &ActiveAlert, systems: &Systems) -> bool {
+        let id = &listed.incident;
+        let is_known = self.alerts.open_incidents().contains_key(id) || self.held.contains(id);
+        let is_unwanted = self.only_firing && listed.state == State::Suspected;
+        !is_known && !is_unwanted && systems.incidents.state_of(id) == Some(listed.state)
+    }
+
+    /// Queues an open page for the receivers that don't have it, and re-triggers it at PagerDuty if that is due.
+    fn post_missing_page(&mut self, page: Notification, has_quorum: bool, now: Stamp) {
+        let Some(open) = self.alerts.open_incidents().get(&page.incident) else { return };
+        let page = Notification { identity: open.identity.clone(), ..page };
+        if let Some(retrigger) = self.alerts.retrigger(&page, has_quorum, now) {
+            self.enqueue_at_pagers(&retrigger, now);
+        }
+        for receiver in self.receivers.iter_mut().filter(|receiver| receiver.is_missing(&page)) {
+            receiver.enqueue(&page, now);
+            self.revision += 1;
+        }
+    }
+
+    fn post_missing_resolutions(&mut self, heartbeat: &Heartbeat, systems: &Systems, now: Stamp) {
+        for number in 0..self.receivers.len() {
+            let wants_only_pages = self.receivers[number].wants_only_pages();
+            for incident in self.receivers[number].open_incidents() {
+                let Some(known) = systems.incidents.of_system(&incident, &heartbeat.system) else { continue };
+                // If we missed a page's resolution, the alert may be open again as a warning. The page must
+                // still be resolved.
+                let is_no_page =
+                    wants_only_pages && heartbeat.is_calm_in(&known.group) && !self.alerts.is_page(&incident);
+                let is_waiting = self.deferred.contains(&incident) || self.held.contains(&incident);
+                if (known.state == State::Resolved || is_no_page) && !is_waiting {
+                    let ended = ActiveAlert { state: State::Resolved, ..known.clone() };
+                    let resolution = Notification::of_incident(&ended, heartbeat, now);
+                    self.receivers[number].enqueue(&resolution.with_unique_id(now), now);
+                    self.revision += 1;
+                }
+            }
+        }
+    }
+
+    fn resolve_orphans(&mut self, heartbeat: &Heartbeat, systems: &mut Systems, now: Stamp) {
+        let (due, possible_partition) = orphans::take_resolutions(heartbeat, systems, self.coverage(), now);
+        for resolution in due {
+            self.revision += 1;
+            self.receivers.iter_mut().for_each(|receiver| receiver.enqueue_precaution(&resolution, now));
+            // Send the resolution to Alertmanager only after a possible partition, not after our own startup
+            // or a plain crash. Alertmanager expires alerts by itself within minutes, and a needless
+            // resolution delays the next page with the same labels.
+            if possible_partition {
+                self.alerts.resolve_foreign_alert(resolution, now);
+            }
+        }
+    }
+
+    /// Remembers a page that resolved before this forwarder first started. A previous forwarder may have lost
+    /// its state and left the page open at the receivers.
+    pub(super) fn record_earlier_page(
+        &mut self,
+        record: &IncidentRecord,
+        reply: &HistoryReply,
+        systems: &mut Systems,
+        now: Stamp,
+    ) {
+        let Some(raw) = record.events.values().next_back() else { return };
+        let event = serde_json::from_str::<Event>(raw.get()).ok();
+        let resolution =
+            event.filter(|event| event.state == State::Resolved && event.severity == Severity::Critical);
+        if let Some(resolution) = resolution {
+            let mut resolution = Notification::of_event(&resolution, raw.get(), now);
+            // Resolve the alert as a page of its own. Another forwarder may have paged for it, even if the
+            // watchers' history shows it only as a symptom of a lost quorum.
+            resolution.identity.quorum_incident = None;
+            if reply.incidents.iter().any(|later| later.overtakes(record)) {
+                // Alertmanager would announce "s1 is back" under the labels of the later incident. PagerDuty gets no
+                // text, and has a key for each incident. Those of a lost quorum share one, so they wait for the last.
+                let receivers = self.receivers.iter_mut().filter(|_| !resolution.identity.is_quorum());
+                receivers.for_each(|receiver| receiver.enqueue_precaution(&resolution, now));
+            } else {
+                systems.entry(&resolution.system).orphans.record_resolution(resolution);
+            }
+        }
+    }
+
+    /// Resolves the open alerts of an unmonitored system at every receiver, except for `MetawatchQuiet`. If a
+    /// cluster is decommissioned together with its watchers, no resolution is ever published, so its pages
+    /// would otherwise stay open forever.
+    pub(super) fn expire(&mut self, system: &SystemId, systems: &mut Systems, now: Stamp) -> Vec<Line> {
+        let open = self.alerts.open_incidents().iter();
+        let over = open.filter(|(_, open)| open.system == *system && !open.identity.is_quiet());
+        let over: Vec<String> = over.map(|(incident, _)| incident.clone()).collect();
+        if over.is_empty() {
+            return Vec::new();
+        }
+        self.revision += 1;
+        let text = format!(
+            "closing {} open alerts without a confirmed recovery, because no watcher is reporting on them",
+            over.len()
+        );
+        let mut lines = vec![Line::warn(text).hint("--keep sets how long they stay open")];
+        for incident in over {
+            lines.extend(self.send_deferred(&incident, systems, now));
+            let open = self.alerts.open_incidents().get(&incident).zip(systems.incidents.get(&incident));
+            match open
+                .map(|(open, known)| Notification::of_expired(known, open, &systems.name_of(system), now))
+            {
+                Some(resolution) => lines.extend(self.fan_out(resolution.after_firing(), systems, now)),
+                None => self.alerts.remove_incident(&incident, now),
+            }
+        }
+        lines
+    }
+}
