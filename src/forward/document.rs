@@ -24,6 +24,7 @@ pub(crate) struct Document {
 /// The kinds of document. The forwarder writes all of them itself, except for events.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "type")]
+#[expect(clippy::large_enum_variant, reason = "it is only stored behind an Arc")]
 pub(super) enum Content {
     /// A change of an incident that has no event, because it was inferred from heartbeats or the alert expired.
     #[serde(rename = "io.metawatch.forward.v1.incident")]
@@ -35,10 +36,10 @@ pub(super) enum Content {
     Test(OwnAlert),
     /// A watcher's event.
     #[serde(skip)]
-    Event(Box<EventFields>),
+    Event(EventFields),
     /// A stored document that is none of the other kinds, such as an event that this release would reject.
     #[serde(skip)]
-    Unknown(Box<EventFields>),
+    Unknown(EventFields),
     /// The resolution of a lost quorum whose incident we don't know. It has no `type`, because no webhook
     /// gets it.
     #[serde(untagged)]
@@ -179,7 +180,7 @@ impl EventFields {
 impl Content {
     fn of(value: &Value) -> Self {
         Self::deserialize(value).unwrap_or_else(|_| {
-            let fields = Box::new(EventFields::deserialize(value).unwrap_or_default());
+            let fields = EventFields::deserialize(value).unwrap_or_default();
             if Event::deserialize(value).is_ok() { Self::Event(fields) } else { Self::Unknown(fields) }
         })
     }
