@@ -58,9 +58,9 @@
 //! restored ([`SavedForward`]).
 
 mod accepted;
-pub mod alertmanager;
+pub(crate) mod alertmanager;
 mod alerts;
-pub mod answer;
+pub(crate) mod answer;
 mod audience;
 mod blind;
 mod chat;
@@ -82,7 +82,7 @@ mod silence;
 mod silence_cause;
 mod systems;
 pub(crate) mod template;
-pub mod webhook;
+pub(crate) mod webhook;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +101,7 @@ use held::{Arrival, LATE_WAIT};
 use missed_events::HistoryCursor;
 use notification::Notification;
 use receiver::{Receiver, ReceiverBacklog};
-pub use saved::SavedForward;
+pub(crate) use saved::SavedForward;
 use silence::SilenceDetector;
 pub(crate) use silence_cause::ConnectionStatus;
 use systems::evidence::AlertSubject;
@@ -115,7 +115,7 @@ const RETRIGGER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The kind of a receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReceiverKind {
+pub(crate) enum ReceiverKind {
     /// The v2 API of an Alertmanager, which gets the states of alerts.
     Alertmanager,
     /// Any HTTP server that accepts JSON, which gets events.
@@ -124,34 +124,34 @@ pub enum ReceiverKind {
 
 /// Settings that control which alerts are forwarded, and when they expire.
 #[derive(Clone, Debug)]
-pub struct ForwardRules {
+pub(crate) struct ForwardRules {
     /// Whether to forward only firing alerts and their resolutions, omitting suspected alerts
     /// (`--only-firing`).
-    pub only_firing: bool,
+    pub(crate) only_firing: bool,
     /// How long alerts stay open after the heartbeats of their system have stopped (`--keep`).
-    pub keep: Duration,
+    pub(crate) keep: Duration,
 }
 
 /// An HTTP POST request to send to a receiver.
 #[derive(Clone, Debug)]
-pub struct Post {
+pub(crate) struct Post {
     /// The index of the receiver.
-    pub receiver: usize,
+    pub(crate) receiver: usize,
     /// The `Idempotency-Key`: the event's ID, which is the same for every retry. `None` for Alertmanager,
     /// where duplicates are harmless.
-    pub key: Option<String>,
+    pub(crate) key: Option<String>,
     /// The body as JSON, for Alertmanager or a plain webhook.
-    pub body: Arc<str>,
+    pub(crate) body: Arc<str>,
     /// The document from which the other receivers' bodies are rendered; `None` for Alertmanager.
     pub(crate) document: Option<Document>,
 }
 
 /// The forwarder's state machine, which tracks the open alerts and each receiver's backlog.
 #[derive(Clone, Debug)]
-pub struct Forward {
+pub(crate) struct Forward {
     /// Whether the subscription to heartbeats was denied. While this is set, missing heartbeats are not
     /// reported. Any heartbeat clears it.
-    pub deaf: bool,
+    pub(crate) deaf: bool,
     rules: ForwardRules,
     systems: Systems,
     silence: SilenceDetector,
@@ -161,7 +161,7 @@ pub struct Forward {
 
 impl Forward {
     /// Creates a forwarder. Each receiver is given as its kind and its name for log lines.
-    pub fn new(receivers: Vec<(ReceiverKind, String)>, rules: ForwardRules, now: Stamp) -> Self {
+    pub(crate) fn new(receivers: Vec<(ReceiverKind, String)>, rules: ForwardRules, now: Stamp) -> Self {
         let receivers = receivers.into_iter().map(|(kind, name)| Receiver::new(kind, name)).collect();
         Self {
             deaf: false,
@@ -206,7 +206,7 @@ impl Forward {
     }
 
     /// Continues from a saved state. Call this before anything else.
-    pub fn restore(&mut self, saved: SavedForward, now: Stamp) -> Vec<Line> {
+    pub(crate) fn restore(&mut self, saved: SavedForward, now: Stamp) -> Vec<Line> {
         saved.restore(&mut self.dispatcher, &mut self.systems, now)
     }
 
@@ -224,7 +224,7 @@ impl Forward {
 
     /// Returns the content for the state file: the open alerts, the undelivered events and what each webhook
     /// has accepted.
-    pub fn save(&self) -> SavedForward {
+    pub(crate) fn save(&self) -> SavedForward {
         let Dispatcher { held, deferred, .. } = &self.dispatcher;
         if held.next_release_at().is_none() && deferred.resolutions().next().is_none() {
             return SavedForward::of(&self.dispatcher, &self.systems);
@@ -289,12 +289,12 @@ impl Forward {
     }
 
     /// Queues a test alert for all receivers.
-    pub fn test(&mut self, now: Stamp) -> Vec<Line> {
+    pub(crate) fn test(&mut self, now: Stamp) -> Vec<Line> {
         self.dispatcher.fan_out(Notification::of_test(now), &mut self.systems, now)
     }
 
     /// Handles a received heartbeat.
-    pub fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
+    pub(crate) fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
         self.deaf = false;
         let saved = |it: &Systems| {
             (it.incidents.expected(), it.get(&heartbeat.system).map(SystemState::had_meta_group))
@@ -522,12 +522,12 @@ impl Forward {
     }
 
     /// Returns a counter that increases whenever the state file needs to be written again.
-    pub fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> u64 {
         self.dispatcher.revision
     }
 
     /// Returns the time at which the next timer expires or the next post is due.
-    pub fn next_wake(&self, now: Stamp) -> Option<Stamp> {
+    pub(crate) fn next_wake(&self, now: Stamp) -> Option<Stamp> {
         let (Dispatcher { receivers, alerts, held, .. }, systems) = (&self.dispatcher, &self.systems);
         let resends = systems.iter().filter_map(|(_, it)| self.silence.resend_at(it, systems.started, now));
         let kept = systems.silences().map(|silence| silence.since.plus(self.rules.keep));
@@ -539,13 +539,13 @@ impl Forward {
     }
 
     /// Whether all notifications that are due have been delivered.
-    pub fn is_idle(&self, now: Stamp) -> bool {
+    pub(crate) fn is_idle(&self, now: Stamp) -> bool {
         let Dispatcher { receivers, alerts, .. } = &self.dispatcher;
         receivers.iter().all(|receiver| receiver.is_idle(alerts, &self.systems, now))
     }
 
     /// Returns the number of events that are queued for webhooks.
-    pub fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         let queues = self.dispatcher.receivers.iter().filter_map(|receiver| receiver.backlog.queue());
         queues.map(|queue| queue.len()).sum()
     }

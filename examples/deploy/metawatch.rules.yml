@@ -6,8 +6,8 @@ groups:
     rules:
       # While no watcher can be scraped, these rules hold their last result for an hour, so that a dead watcher resolves
       # nothing. They repeat their own result because older samples would include peers that have since returned or
-      # been removed. A peer in a planned stop (--planned-grace) is offline but not critical. Watchers before 0.2.0
-      # report only whether it is offline.
+      # been removed. A peer in a planned stop (--planned-grace) is offline but not critical. `metawatch check --format
+      # prometheus` reports only whether it is offline.
       - record: job:metawatch_meta_peer_offline:held
         expr: |
           max by (job, domain, group, peer) (metawatch_meta_peer_critical or metawatch_meta_peer_offline)

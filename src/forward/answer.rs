@@ -15,7 +15,7 @@ pub(super) const REJECTED_WARNING_RETRY: Duration = Duration::from_secs(300);
 
 /// A receiver's response to a post, or the reason why there was none.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub(crate) enum Answer {
     /// The receiver responded with an HTTP status.
     Status {
         /// The status code.
@@ -29,7 +29,7 @@ pub enum Answer {
 
 /// The classification of a response, which determines whether and when the post is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Meaning {
+pub(crate) enum Meaning {
     /// The post was accepted.
     Taken,
     /// The receiver is temporarily unavailable. Holds the retry delay that it requested, if any.
@@ -43,7 +43,7 @@ pub enum Meaning {
 
 impl Answer {
     /// Classifies the response. Redirects are not followed, because the user has not configured their target.
-    pub fn meaning(&self) -> Meaning {
+    pub(crate) fn meaning(&self) -> Meaning {
         match self {
             Self::None(_) => Meaning::Later(None),
             Self::Status { code: 200..=299, .. } => Meaning::Taken,
@@ -69,7 +69,7 @@ impl Answer {
     }
 
     /// Returns a description of the failure, and a hint on how to fix it.
-    pub fn in_words(&self) -> (String, &'static str) {
+    pub(crate) fn in_words(&self) -> (String, &'static str) {
         match self {
             Self::None(why) => (why.clone(), "retrying"),
             Self::Status { code: code @ 300..=399, .. } => (

@@ -24,7 +24,7 @@ use crate::message::incidents::{Incidents, SavedIncidents, SavedSystem};
 
 /// The saved state of a [`Forward`](super::Forward).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct SavedForward {
+pub(crate) struct SavedForward {
     incidents: SavedIncidents,
     #[serde(rename = "standing")]
     alerts: Vec<SavedAlertmanagerAlert>,

@@ -12,7 +12,6 @@ mod conflict;
 mod data;
 mod key;
 mod last_announcements;
-mod last_replies;
 mod plan;
 mod servers;
 
@@ -23,21 +22,19 @@ use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::observe::wire::{self, Advisory, AdvisoryKind, JetStream, Reject, Reply, Server, Statsz};
 use last_announcements::LastAnnouncements;
-use last_replies::DecodedReply;
 use servers::{PeerCoverage, PolledServers, ReceivedReplies};
 
-pub use conflict::{Conflict, ConflictKind};
-pub use data::{Counts, Ended, EpochData, Late, Respondent};
-pub use key::ServerKey;
-pub use last_replies::LastReplies;
+pub(crate) use conflict::Conflict;
+pub(crate) use data::{Counts, Ended, EpochData, Late, Respondent};
+pub(crate) use key::ServerKey;
 #[cfg(feature = "shell")]
 pub(crate) use plan::REPLY_WINDOW;
-pub use plan::{Expected, Plan};
+pub(crate) use plan::{Expected, Plan};
 
 /// An epoch ends when it has more replies than this.
-pub const REPLIES_MAX: usize = 65_536;
+pub(crate) const REPLIES_MAX: usize = 65_536;
 /// An epoch ends when it has received more payload bytes than this.
-pub const BYTES_MAX: usize = 64 << 20;
+pub(crate) const BYTES_MAX: usize = 64 << 20;
 /// How many rejected and how many late replies are kept as examples. All are counted.
 const EXAMPLES_MAX: usize = 256;
 /// The maximum number of cluster names that an epoch keeps from the servers' gateway lists.
@@ -59,7 +56,7 @@ pub(super) const SETTLE_FIRST_MAX: Duration = Duration::from_millis(50);
 
 /// A message or connection event that arrives during an epoch (one poll).
 #[derive(Clone, Copy, Debug)]
-pub enum EpochInput<'a> {
+pub(crate) enum EpochInput<'a> {
     /// A reply to the `JSZ` request of the epoch with this number.
     Jsz {
         /// The epoch number in the subject of the reply.
@@ -108,7 +105,7 @@ pub enum EpochInput<'a> {
 
 /// A poll of all servers that is still collecting replies.
 #[derive(Debug)]
-pub struct Epoch {
+pub(crate) struct Epoch {
     plan: Plan,
     opened: Stamp,
     connected_to: Option<PeerId>,
@@ -133,32 +130,20 @@ pub struct Epoch {
     no_responders: bool,
     disconnected: bool,
     denied: bool,
-    last_replies: LastReplies,
-    /// Whether the last epoch expected the same servers.
-    expects_same_servers: bool,
-    /// Whether a server whose reply is otherwise unchanged reports a different load.
-    new_loads: bool,
 }
 
 impl Epoch {
     /// Opens the epoch at the moment when its requests are sent.
-    pub fn open(plan: Plan, now: Stamp) -> Self {
-        Self::open_after(plan, now, LastReplies::default())
-    }
-
-    /// Like [`Self::open`], but uses the cached replies of earlier epochs to save parsing. The result is the
-    /// same.
-    pub fn open_after(mut plan: Plan, now: Stamp, mut last_replies: LastReplies) -> Self {
-        last_replies.begin(plan.number);
+    pub(crate) fn open(mut plan: Plan, now: Stamp) -> Self {
+        let replies = ReceivedReplies::with_capacity(plan.expected.len());
         let servers = PolledServers::expected(std::mem::take(&mut plan.expected));
-        let expects_same_servers = last_replies.expects(servers.keys()) && !plan.learning;
         Self {
             plan,
             opened: now,
             connected_to: None,
             last_reply: now,
             servers,
-            replies: ReceivedReplies::default(),
+            replies,
             peer_coverage: PeerCoverage::default(),
             statsz: BTreeMap::new(),
             contradicted: BTreeSet::new(),
@@ -175,14 +160,11 @@ impl Epoch {
             no_responders: false,
             disconnected: false,
             denied: false,
-            last_replies,
-            expects_same_servers,
-            new_loads: false,
         }
     }
 
     /// Records a message or a connection event.
-    pub fn receive(&mut self, now: Stamp, heard: EpochInput<'_>) {
+    pub(crate) fn receive(&mut self, now: Stamp, heard: EpochInput<'_>) {
         match heard {
             EpochInput::Jsz { epoch, payload } => self.receive_jsz(now, epoch, payload),
             EpochInput::Statsz { epoch, payload } => self.receive_statsz(now, epoch, payload),
@@ -200,7 +182,7 @@ impl Epoch {
     }
 
     /// Returns why the epoch has ended; `None` while it is open.
-    pub fn ended(&self, now: Stamp) -> Option<Ended> {
+    pub(crate) fn ended(&self, now: Stamp) -> Option<Ended> {
         if self.disconnected {
             return Some(Ended::Disconnected);
         }
@@ -218,7 +200,7 @@ impl Epoch {
     }
 
     /// Returns the time at which to call [`Self::ended`] again, unless a message arrives first.
-    pub fn wake_at(&self) -> Stamp {
+    pub(crate) fn wake_at(&self) -> Stamp {
         self.ends().0
     }
 
@@ -229,12 +211,7 @@ impl Epoch {
     }
 
     /// Closes the epoch.
-    pub fn close(self, now: Stamp, ended: Ended) -> EpochData {
-        self.close_with_replies(now, ended).0
-    }
-
-    /// Closes the epoch. Also returns the reply cache, which saves parsing in the next epoch.
-    pub fn close_with_replies(mut self, now: Stamp, ended: Ended) -> (EpochData, LastReplies) {
+    pub(crate) fn close(mut self, now: Stamp, ended: Ended) -> EpochData {
         // Also learn server names from unreadable messages.
         for server in self.rejects.iter().filter_map(|reject| reject.server.as_deref()) {
             self.servers.name(&ServerKey::of(server), &server.name);
@@ -252,7 +229,7 @@ impl Epoch {
         self.counts.conflicting = conflicts.len() as u64;
         conflicts.truncate(EXAMPLES_MAX);
         self.advisories.append(&mut self.elections);
-        let data = EpochData {
+        EpochData {
             number: self.plan.number,
             opened: self.opened,
             closed: now,
@@ -266,13 +243,11 @@ impl Epoch {
             announcements: self.announcements.in_order(),
             respondents,
             heard,
-            new_loads: self.new_loads,
             rejects: self.rejects,
             late: self.late,
             counts: self.counts,
             replies,
-        };
-        (data, self.last_replies)
+        }
     }
 
     /// Returns the time at which the epoch will end if nothing more arrives, and the reason.
@@ -329,8 +304,8 @@ impl Epoch {
         if epoch != self.plan.number {
             return self.receive_late(now, epoch, wire::decode_jsz(payload).map(|reply| reply.server));
         }
-        let read = match self.last_replies.read(epoch, payload) {
-            Ok(read) => read,
+        match wire::decode_jsz(payload) {
+            Ok(reply) => self.record_reply(now, reply),
             Err(reject) => {
                 if let Some(server) = &reject.server {
                     let key = ServerKey::of(server);
@@ -339,30 +314,20 @@ impl Epoch {
                         self.unreadable.insert((key, server.id.clone()));
                     }
                 }
-                return self.reject(reject);
+                self.reject(reject);
             }
-        };
-        self.record_reply(now, read);
+        }
     }
 
-    fn record_reply(&mut self, now: Stamp, read: DecodedReply) {
-        let known = read.known();
-        let DecodedReply { reply, unchanged, new_load, hint, .. } = read;
-        self.new_loads |= new_load;
-        // Skip the reply's peer list if it is unchanged and the epoch already expects every peer in it.
-        if !(unchanged && self.expects_same_servers && self.last_replies.lists_expected(known)) {
-            let lists_expected = self.record_listed_peers(&reply);
-            self.last_replies.set_lists_expected(known, lists_expected);
-        }
+    fn record_reply(&mut self, now: Stamp, reply: Reply) {
+        self.record_listed_peers(&reply);
         self.last_reply = self.last_reply.max(now);
-        let place = self.servers.place(ServerKey::of(&reply.server), hint);
-        self.last_replies.found(known, place);
+        let place = self.servers.place(ServerKey::of(&reply.server));
         self.servers.rename(place, &reply.server.name);
         let answered = self.servers.receive(place, now.since(self.opened));
-        answered.unchanged = unchanged;
         if let Some((reply, other)) = self.replies.record_reply(answered, reply) {
             self.counts.duplicate += 1;
-            if !conflict::agree(&reply, &*other) {
+            if !conflict::agree(&reply, other) {
                 self.contradicted.insert((ServerKey::of(&reply.server), reply.server.id.clone()));
             }
             // Keep the reply that sorts last (the higher sequence number), so that arrival order doesn't
@@ -449,27 +414,19 @@ impl Epoch {
 
     fn record_unreadable_reply(&mut self, now: Stamp, key: ServerKey) {
         self.last_reply = self.last_reply.max(now);
-        let place = self.servers.place(key, None);
+        let place = self.servers.place(key);
         self.servers.receive(place, now.since(self.opened));
     }
 
-    /// Records the peers that a leader lists, so that a first epoch waits for them too. Returns whether the
-    /// plan already expected all of them.
-    fn record_listed_peers(&mut self, reply: &Reply) -> bool {
-        let JetStream::Member(meta) = &reply.jetstream else { return true };
+    /// Records the peers that a leader lists, so that a first epoch waits for them too.
+    fn record_listed_peers(&mut self, reply: &Reply) {
+        let JetStream::Member(meta) = &reply.jetstream else { return };
         if self.plan.learning {
             self.peer_coverage.receive(reply, meta, &self.servers);
         }
-        if meta.leader.as_ref() != Some(&reply.server.name) {
-            return true;
+        if meta.leader.as_ref() == Some(&reply.server.name) {
+            self.servers.list(&reply.server.domain, &meta.rows);
         }
-        let mut expected = true;
-        // Don't wait for a corrupt peer ID, because no server can respond with it.
-        for row in meta.rows.iter().filter(|row| row.peer.is_valid()) {
-            let key = ServerKey { domain: reply.server.domain.clone(), peer: row.peer };
-            expected &= self.servers.list(key, row.name.as_ref());
-        }
-        expected
     }
 }
 

@@ -1,17 +1,17 @@
 //! The subcommands, one per file. Each converts its flags into settings for the core, and prints the result.
 //!
-//! A subcommand is a variant of `Action`. Its arguments are a private struct in its file, which flattens the
-//! public flag types of [`cli`] together with newer flags. `--help`, the man page and the completions are
-//! generated from these structs. The short help for `-h` is in `cli::brief`.
+//! A subcommand is a variant of `Action`. Its flags are one `Args` struct in its file, which flattens those
+//! that it shares with other commands (see [`cli`]). `--help`, the man page and the completions are
+//! generated from these structs.
 
-pub(crate) mod check;
+mod check;
 #[cfg(unix)]
 mod demo;
 mod docs;
-pub(crate) mod doctor;
+mod doctor;
 mod example;
 mod explain;
-pub(crate) mod forward;
+mod forward;
 mod health;
 mod history;
 mod impact;
@@ -21,23 +21,21 @@ mod observe;
 mod ok_to_stop;
 mod panic;
 mod planned;
-mod record;
-pub(crate) mod replay;
-pub(crate) mod run;
+mod replay;
+mod run;
 mod runtime;
 mod settings;
-pub(crate) mod view;
+mod view;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+use crate::base::failure::Failure;
 use crate::message::Event;
 use crate::present::report::json;
-use crate::shell::cli::brief::with_brief_help;
-use crate::shell::cli::{self, ListenFlags, OutputFlags, Refused, RuleFlags, VERSION, help};
-use crate::shell::failure::Failure;
+use crate::shell::cli::{self, OutputFlags, Refused, RuleFlags, VERSION, help};
 use crate::shell::log_queue;
 use crate::shell::nats::config::{ConnectFlags, Env};
 use crate::shell::service_manager::StatusLine;
@@ -45,7 +43,7 @@ use crate::shell::terminal::report::{self, Out};
 use invocation::Invocation;
 
 #[derive(Debug, Parser)]
-#[command(name = "metawatch", version = VERSION, about, after_long_help = help::TOP_LONG)]
+#[command(name = "metawatch", version = VERSION, about, after_help = help::TOP, after_long_help = help::TOP_LONG)]
 #[command(long_about = None, disable_help_subcommand = true, max_term_width = 110)]
 pub(crate) struct CommandLine {
     #[command(subcommand)]
@@ -67,31 +65,31 @@ pub(crate) enum Action {
         keep: bool,
     },
     /// Watch until stopped, and publish alerts on NATS
-    #[command(display_order = 1, after_help = help::RUN)]
+    #[command(display_order = 1, after_help = help::RUN, after_long_help = help::RUN_LONG)]
     Run(Box<run::RunArgs>),
     /// Check the connection, permissions, servers and subscribers that `run` needs, and show how to fix problems
-    #[command(display_order = 7, after_help = help::DOCTOR)]
+    #[command(display_order = 7, after_help = help::DOCTOR, after_long_help = help::DOCTOR_LONG)]
     Doctor(Box<doctor::DoctorArgs>),
     /// Check once, and report the result in the exit code: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN
-    #[command(display_order = 2, after_help = help::CHECK)]
+    #[command(display_order = 2, after_help = help::CHECK, after_long_help = help::CHECK_LONG)]
     Check(check::CheckArgs),
     /// Show all meta groups: leaders, peers, and what the servers report about them
-    #[command(display_order = 3, after_help = help::VIEW)]
+    #[command(display_order = 3, after_help = help::VIEW, after_long_help = help::VIEW_LONG)]
     View(view::ViewArgs),
     /// Replay a recording, and print the alerts that `run` would have published
-    #[command(display_order = 11, after_help = help::REPLAY)]
+    #[command(display_order = 11, after_help = help::REPLAY, after_long_help = help::REPLAY_LONG)]
     Replay(replay::ReplayArgs),
     /// Print the alert events that a running metawatch publishes, one line each
-    #[command(display_order = 10, after_help = help::LISTEN)]
-    Listen(ListenFlags),
+    #[command(display_order = 10, after_help = help::LISTEN, after_long_help = help::LISTEN_LONG)]
+    Listen(listen::ListenArgs),
     /// Send alerts to Alertmanager, PagerDuty, Slack or webhooks
-    #[command(display_order = 8, after_help = help::FORWARD)]
+    #[command(display_order = 8, after_help = help::FORWARD, after_long_help = help::FORWARD_LONG)]
     Forward(Box<forward::ForwardArgs>),
     /// List the streams and consumers that are unavailable or degraded
     #[command(display_order = 5, after_help = impact::HELP)]
     Impact(impact::ImpactArgs),
     /// Check whether servers can be stopped without losing a quorum or messages
-    #[command(display_order = 6, after_help = ok_to_stop::HELP)]
+    #[command(display_order = 6, after_help = ok_to_stop::HELP, after_long_help = ok_to_stop::HELP_LONG)]
     OkToStop(ok_to_stop::StopArgs),
     /// List open and closed incidents with their time, duration, cause and impact
     #[command(display_order = 9, after_help = history::HELP)]
@@ -125,9 +123,7 @@ pub(crate) enum Action {
 
 impl CommandLine {
     pub(crate) fn read(words: &[OsString]) -> Result<Self, Refused> {
-        let wants_all = words.iter().any(|word| word == "--help");
-        let command = if wants_all { command_line() } else { with_brief_help(command_line()) };
-        cli::read(&command, words, |line: &mut Self| line.action.as_mut()?.rules())
+        cli::read(&command_line(), words, |line: &mut Self| line.action.as_mut()?.rules())
     }
 }
 
@@ -135,17 +131,17 @@ impl Action {
     #[expect(clippy::wildcard_enum_match_arm, reason = "few commands judge")]
     fn rules(&mut self) -> Option<&mut RuleFlags> {
         match self {
-            Self::Run(args) => Some(&mut args.flags.rules),
-            Self::Check(args) => Some(&mut args.flags.rules),
-            Self::View(args) => Some(&mut args.flags.rules),
-            Self::Replay(args) => Some(&mut args.flags.rules),
+            Self::Run(args) => Some(&mut args.rules),
+            Self::Check(args) => Some(&mut args.rules),
+            Self::View(args) => Some(&mut args.rules),
+            Self::Replay(args) => Some(&mut args.rules),
             _ => None,
         }
     }
 
     /// Whether the command runs until it is stopped, and pages depend on it.
     fn is_service(&self) -> bool {
-        matches!(self, Self::Run(_)) || matches!(self, Self::Forward(args) if !args.flags.test)
+        matches!(self, Self::Run(_)) || matches!(self, Self::Forward(args) if !args.test)
     }
 
     fn failure_code(&self) -> u8 {
@@ -161,7 +157,7 @@ impl Action {
             Self::Check(args) => check::run(&args, invocation, out),
             Self::View(args) => view::run(&args, invocation, out).map(|()| 0),
             Self::Replay(args) => replay::run(&args, invocation, out).map(|()| 0),
-            Self::Listen(flags) => listen::run(&invocation.config()?, &flags, invocation.quiet, out),
+            Self::Listen(args) => listen::run(&invocation.config()?, &args, invocation.quiet, out),
             Self::Forward(args) => forward::run(*args, invocation, out),
             Self::Impact(args) => impact::run(&args, invocation, out),
             Self::OkToStop(args) => ok_to_stop::run(args, invocation, out),
@@ -206,7 +202,7 @@ pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env:
     let is_service = action.as_ref().is_some_and(Action::is_service);
     let done = match action {
         Some(action) => action.run(&invocation, &mut out),
-        None => out.write(&with_brief_help(command_line()).render_help().to_string()).map(|()| 0),
+        None => out.write(&command_line().render_help().to_string()).map(|()| 0),
     };
     done.and_then(|code| out.flush().map(|()| code)).unwrap_or_else(|failure| {
         report::failed(&failure);
@@ -219,5 +215,5 @@ pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env:
 
 /// Returns the clap definition of all commands, for parsing, completions and documentation.
 fn command_line() -> clap::Command {
-    cli::with_connection(CommandLine::command())
+    cli::with_short_help(cli::with_connection(CommandLine::command()))
 }

@@ -2,9 +2,9 @@
 //!
 //! The tests use [`binary`] and [`process`], too.
 
-pub mod binary;
+pub(crate) mod binary;
 mod cluster;
-pub mod process;
+pub(crate) mod process;
 mod streams;
 
 use std::io;
@@ -17,13 +17,13 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
 use crate::base::code::META_001;
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, between, parse_wall_ns};
 use crate::message::{CauseKind, Heartbeat, State, Status};
-use crate::present::report;
-use crate::present::report::style::{Style, Tone, folded, width, wrapped};
+use crate::present::assessment;
+use crate::present::text::style::{Style, Tone, folded, width, wrapped};
 use crate::shell::clock::Clock;
-use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::terminal::report::Out;
 use crate::subscriber::Event;
 use cluster::{Cluster, USER};
@@ -40,7 +40,7 @@ const WIDTH: usize = 80;
 /// # Errors
 ///
 /// Fails if there is no nats-server, if one does not start, or if nothing is received for 90 s.
-pub async fn show(keep: bool, out: &mut Out) -> Result<(), Failure> {
+pub(crate) async fn show(keep: bool, out: &mut Out) -> Result<(), Failure> {
     let style = out.style();
     let mut demo = Demo::start(out).await?;
     demo.stop_and_start(style).await?;
@@ -242,7 +242,7 @@ impl<'a> Demo<'a> {
         if self.last_printed.replace(key) == Some(key) {
             return Ok(());
         }
-        let status = report::Status::of_event(event.reason, event.state, event.severity);
+        let status = assessment::Status::of_event(event.reason, event.state, event.severity);
         let after = between(begun.wall_ns(), parse_wall_ns(&event.timestamp).unwrap_or(0)).as_secs_f64();
         let head =
             format!("   {after:>4.1} s  {}  ", style.paint(status, &format!("{:<8}", status.as_str())));

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use http_body_util::Either;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -23,14 +24,14 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::stamp::Stamp;
 use crate::present::status::SystemStatus;
 use crate::present::status::numbers::Numbers;
 use crate::present::status::vitals::Vitals;
 use crate::present::status_document::StatusDocument;
 use crate::shell::clock::Clock;
-use crate::shell::failure::{Failure, FailureKind};
-use body::{ResponseBody, StatusSnapshot};
+use body::StatusSnapshot;
 use connections::{Connections, IsLive};
 use routes::Site;
 use stream::WriteTimeoutStream;
@@ -48,17 +49,17 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
 /// The address to listen on, and the names of this host.
 #[derive(Clone, Debug)]
-pub struct HttpOptions {
+pub(crate) struct HttpOptions {
     /// The address to listen on.
-    pub listen: SocketAddr,
+    pub(crate) listen: SocketAddr,
     /// The names of this host that a browser may use, besides its IP addresses. If there are none, other hosts
     /// get only the metrics and the probes.
-    pub hosts: Vec<String>,
+    pub(crate) hosts: Vec<String>,
 }
 
 /// A running server. Dropping it stops the server.
 #[derive(Debug)]
-pub struct HttpServer {
+pub(crate) struct HttpServer {
     address: SocketAddr,
     snapshots: Option<watch::Sender<Arc<StatusSnapshot>>>,
     vitals: watch::Sender<Option<(Stamp, Vitals)>>,
@@ -72,7 +73,7 @@ impl HttpServer {
     /// # Errors
     ///
     /// If the port is in use or privileged, or the address doesn't belong to this host.
-    pub fn start(options: HttpOptions) -> Result<Self, Failure> {
+    pub(crate) fn start(options: HttpOptions) -> Result<Self, Failure> {
         let HttpOptions { listen, hosts } = options;
         let failed = |error: std::io::Error| cannot_listen(listen, &error);
         let listener = TcpListener::bind(listen).map_err(failed)?;
@@ -104,12 +105,12 @@ impl HttpServer {
     }
 
     /// Returns the address that the server is listening on.
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// Replaces the status and the metrics that the server returns.
-    pub fn publish(&self, status: Option<SystemStatus>, numbers: Option<Numbers>) {
+    pub(crate) fn publish(&self, status: Option<SystemStatus>, numbers: Option<Numbers>) {
         self.serve(StatusDocument { status, numbers, ..StatusDocument::default() });
     }
 
@@ -121,7 +122,7 @@ impl HttpServer {
 
     /// Records the watcher's current health for `/healthz` and `/readyz`. Both fail if this isn't called for
     /// too long.
-    pub fn beat(&self, vitals: Vitals) {
+    pub(crate) fn beat(&self, vitals: Vitals) {
         self.vitals.send_replace(Some((self.clock.now(), vitals)));
     }
 }
@@ -181,7 +182,7 @@ async fn connection(stream: TcpStream, peer: IpAddr, site: Arc<Site>, live: IsLi
     let io = TokioIo::new(WriteTimeoutStream::new(stream, WRITE_TIME));
     let service = service_fn(|request| {
         let response = site.response(&request, peer);
-        live.fetch_or(matches!(response.body(), ResponseBody::Events(_)), Ordering::Relaxed);
+        live.fetch_or(matches!(response.body(), Either::Right(_)), Ordering::Relaxed);
         async move { Ok::<_, std::convert::Infallible>(response) }
     });
     let served = http1::Builder::new()

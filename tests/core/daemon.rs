@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::base::log::{Level, Line};
 use crate::base::name::PeerId;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
@@ -10,14 +11,13 @@ use crate::decide::impact::InventoryOptions;
 use crate::message::{Event, Heartbeat, Monitor, PREFIX, State};
 use crate::observe::epoch::{Epoch, EpochInput, Plan};
 use crate::pipeline::Settings;
-use crate::present::status::Limits;
 use crate::publish::event::Outgoing;
 use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::StateVersion;
 use crate::publish::system::SystemId;
 use crate::watcher::daemon::{
-    AlertLink, AuxStateContents, Config, Daemon, DeliveryReport, Effect, EpochEnd, Level, Line, Mode,
-    Options, Order, Published, Wake,
+    AlertLink, AuxStateContents, Config, Daemon, DeliveryReport, Effect, EpochEnd, Mode, Order, Published,
+    Wake,
 };
 use crate::watcher::election::{Chunk, MESSAGE_VERSION, PeerMessage, Role};
 
@@ -58,12 +58,13 @@ fn stamp(millis: i64) -> Stamp {
     Stamp::new(millis * 1_000_000, (START + millis) * 1_000_000)
 }
 
-fn options(instance: &str, system: Option<SystemId>) -> Options {
+/// Configures a watcher that keeps no inventory of streams.
+fn config(instance: &str, system: Option<SystemId>) -> Config {
     let rules = Rules { interval: Duration::from_secs(1), ..Rules::default() };
     let monitor = Monitor { name: "w".into(), version: "0".into(), instance: instance.into() };
     let settings = Settings { rules, life: AlertRules::default(), monitor, prefix: PREFIX.into() };
     let timeout = Duration::from_secs(5);
-    Options {
+    Config {
         settings,
         system,
         mode: Mode::Core,
@@ -71,14 +72,15 @@ fn options(instance: &str, system: Option<SystemId>) -> Options {
         timeout,
         persistent: true,
         peer_limit: 1 << 20,
+        planned_grace: None,
+        inventory: InventoryOptions { every: None, ..InventoryOptions::default() },
+        retired: [].into(),
+        has_new_addresses: false,
     }
 }
 
-/// Starts a watcher that has no saved state and keeps no inventory of streams.
-fn start(options: Options, now: Stamp) -> Daemon {
-    let inventory = InventoryOptions { every: None, ..InventoryOptions::default() };
-    let config =
-        Config { options, planned_grace: None, inventory, retired: [].into(), has_new_addresses: false };
+/// Starts a watcher that has no saved state.
+fn start(config: Config, now: Stamp) -> Daemon {
     Daemon::start(config, None, AuxStateContents::new(), now)
 }
 
@@ -117,7 +119,7 @@ impl Harness {
     /// Returns a watcher that has no connection for alerts yet.
     fn without_alert_connection(peers: usize) -> Self {
         Self {
-            daemon: start(options("i", None), stamp(0)),
+            daemon: start(config("i", None), stamp(0)),
             wake_at: stamp(0),
             now: 0,
             list: (2..=peers).map(|number| (format!("s{number}"), false)).collect(),
@@ -326,7 +328,7 @@ fn hung_disk_delays_only_first_alert() {
 #[test]
 fn alerts_are_delivered_when_lease_expires_between_polls() {
     let mut harness = Harness::without_alert_connection(3);
-    harness.daemon = start(Options { shared: true, ..options("i", None) }, stamp(0));
+    harness.daemon = start(Config { shared: true, ..config("i", None) }, stamp(0));
     let link = AlertLink { generation: 1, up: true, max_payload: 1 << 20 };
     harness.wake(Wake::Delivery(DeliveryReport::Link(link)));
     harness.pass(3_000);
@@ -500,7 +502,7 @@ fn system_name_mismatch_logged_once() {
     let other = Harness::new(3).last_message.expect("a message");
     assert_eq!((other.v, other.role), (MESSAGE_VERSION, Role::Active));
     let own = SystemId::parse("ours").expect("an id");
-    let mut daemon = start(options("another", Some(own)), stamp(3_000));
+    let mut daemon = start(config("another", Some(own)), stamp(3_000));
     let mut receive = |revision: u64, system: &str| {
         let version = StateVersion { term: 1, revision, writer: other.instance.clone() };
         let text = format!(
@@ -548,7 +550,7 @@ fn reserve_watcher_serves_no_stale_status() {
     let shows = |harness: &Harness| {
         let now = stamp(harness.now);
         let numbers = harness.daemon.numbers(0, now);
-        (harness.daemon.status("", Limits::PAGE, now).is_some(), numbers.seen.is_some())
+        (harness.daemon.current(now).is_some(), numbers.seen.is_some())
     };
     assert_eq!(shows(&harness), (true, true));
     // Another watcher becomes active, and does not choose this one as a standby.

@@ -1,25 +1,15 @@
-//! Reads and writes files: state files, recordings of polls, and saved or pasted server output.
+//! Reads and writes files: state files, recordings of polls, and saved server output.
 
-pub mod record;
-pub mod state_file;
+pub(crate) mod record;
+pub(crate) mod state_file;
 
 #[cfg(feature = "cli")]
 mod archive;
 #[cfg(feature = "cli")]
-mod monitoring_port;
+pub(crate) mod offline;
 #[cfg(feature = "cli")]
-pub mod offline;
+mod ratio;
 #[cfg(feature = "cli")]
-mod pasted;
-#[cfg(feature = "cli")]
-mod peer_limit;
-#[cfg(feature = "cli")]
-mod reader;
-#[cfg(feature = "cli")]
-pub mod replay;
-#[cfg(feature = "cli")]
-mod server_index;
+pub(crate) mod replay;
 #[cfg(feature = "cli")]
 mod unpack;
-#[cfg(feature = "cli")]
-mod values;

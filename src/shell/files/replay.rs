@@ -3,24 +3,25 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::reader::{InputReader, Purpose};
-pub use super::reader::{ReplaySink, Replayed};
+use super::unpack;
+use crate::base::failure::Failure;
+use crate::input::reader::{InputReader, Purpose, ReplaySink, Replayed};
 use crate::pipeline::Settings;
-use crate::shell::failure::Failure;
+use crate::shell::clock::Clock;
 
-/// The configuration of a replay.
-pub(crate) struct ReplayConfig {
-    pub(crate) settings: Settings,
-    /// The poll interval to assume, which overrides the interval in the recording.
-    pub(crate) interval: Option<Duration>,
-    pub(crate) planned_grace: Option<Duration>,
-}
-
-impl ReplayConfig {
-    /// Replays the recording or the saved server replies in `path`.
-    pub(crate) fn replay(self, path: &Path, sink: &mut dyn ReplaySink) -> Result<Replayed, Failure> {
-        let mut reader = InputReader::new(path, Purpose::Events, self.settings, self.interval, sink);
-        reader.planned_grace = self.planned_grace;
-        Ok(reader.read()?.counts)
-    }
+/// Replays the recording or the saved server replies in `path`. `interval` overrides the poll interval in the
+/// recording.
+pub(crate) fn replay(
+    path: &Path,
+    settings: Settings,
+    interval: Option<Duration>,
+    planned_grace: Option<Duration>,
+    sink: &mut dyn ReplaySink,
+) -> Result<Replayed, Failure> {
+    let name = unpack::name_of(path);
+    let content = unpack::open(path, &name)?;
+    let mut reader =
+        InputReader::new(name, Clock::new().now().wall_ns(), Purpose::Events, settings, interval, sink);
+    reader.planned_grace = planned_grace;
+    Ok(reader.read(content)?.counts)
 }

@@ -30,6 +30,7 @@ use crate::shell::clock::Clock;
 use crate::watcher::daemon::Wake;
 use crate::watcher::election::{Audience, MESSAGE_VERSION, PeerMessage};
 pub(crate) use roster::Roster;
+use roster::RosterFields;
 
 /// How many messages from watchers may be queued for the main loop. Further ones are dropped and counted,
 /// which is safe because later messages repeat their content.
@@ -52,7 +53,7 @@ const BATCHES_MAX: usize = 4;
 
 /// The channel to the other watchers. Dropping it ends its tasks.
 #[derive(Debug)]
-pub struct PeerChannel {
+pub(crate) struct PeerChannel {
     received: mpsc::Receiver<PeerMessage>,
     wakes: mpsc::Receiver<Wake>,
     wake_sender: mpsc::Sender<Wake>,
@@ -69,7 +70,7 @@ pub struct PeerChannel {
 impl PeerChannel {
     /// Starts exchanging messages with other watchers. Until [`Self::receive_all`] is called, only the common
     /// subject and our own are subscribed to.
-    pub async fn start(client: Client, clock: Clock, prefix: &str, instance: &str) -> Self {
+    pub(crate) async fn start(client: Client, clock: Clock, prefix: &str, instance: &str) -> Self {
         let subjects = Subjects {
             every: format!("{prefix}.watcher.*"),
             all: format!("{prefix}.watcher.all"),
@@ -94,7 +95,7 @@ impl PeerChannel {
             echoed,
             dropped: dropped.clone(),
         };
-        let sender = PeerSender { client, clock, subjects, echoes, roster: roster.clone() };
+        let sender = PeerSender { client, clock, subjects, echoes };
         let mut tasks = JoinSet::new();
         // Subscribe before anything is sent, so that we receive the echo of our first message.
         let subscribed = peer_receiver.subscribe(false).await;
@@ -118,7 +119,7 @@ impl PeerChannel {
     }
 
     /// Starts to receive heartbeats on this connection.
-    pub fn receive_heartbeats(&mut self, client: Client) {
+    pub(crate) fn receive_heartbeats(&mut self, client: Client) {
         let (subject, wakes) = (self.heartbeats.clone(), self.wake_sender.clone());
         self.tasks.spawn(async move {
             match client.subscribe(subject).await {
@@ -137,7 +138,7 @@ impl PeerChannel {
 
     /// Waits for the next input for the daemon: something received from other watchers, or the result of
     /// sending a queued batch. Cancel safe.
-    pub async fn next(&mut self) -> Wake {
+    pub(crate) async fn next(&mut self) -> Wake {
         let mut messages = Vec::new();
         tokio::select! {
             biased;
@@ -150,24 +151,24 @@ impl PeerChannel {
     }
 
     /// Returns how many watcher messages were dropped because they were invalid or the queue was full.
-    pub fn refused(&self) -> u64 {
+    pub(crate) fn refused(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
     /// Sets whether to subscribe to the subjects of all watchers, or only to the common subject and our own.
-    pub fn receive_all(&self, all: bool) {
+    pub(crate) fn receive_all(&self, all: bool) {
         self.subscribes_to_all.send_replace(all);
     }
 
     /// Sends a message to the other watchers. It replaces any earlier message from this method that is still
     /// unsent.
-    pub fn say(&self, message: PeerMessage) {
+    pub(crate) fn say(&self, message: PeerMessage) {
         self.latest.send_replace(Some(message));
     }
 
     /// Queues a batch of messages, whose send result is later reported by [`Self::next`]. Returns false if
     /// the queue is full.
-    pub fn tell(&self, messages: Vec<PeerMessage>) -> bool {
+    pub(crate) fn tell(&self, messages: Vec<PeerMessage>) -> bool {
         self.batches.try_send(messages).is_ok()
     }
 }
@@ -326,7 +327,6 @@ fn other_version(payload: &[u8]) -> Option<String> {
 /// Sends messages to the other watchers.
 #[derive(Clone)]
 struct PeerSender {
-    roster: Roster,
     client: Client,
     clock: Clock,
     subjects: Subjects,
@@ -394,10 +394,7 @@ impl PeerSender {
         };
         message.sent_ns = self.clock.now().steady_ns();
         message.server = bounded_server_name(self.client.server_info().server_name);
-        match serde_json::to_vec(&Extended {
-            base: &message,
-            extra_fields: self.roster.extra_fields(&message),
-        }) {
+        match serde_json::to_vec(&Extended { base: &message, extra_fields: RosterFields::of(&message) }) {
             Ok(bytes) => {
                 let sent = self.client.publish(subject.clone(), bytes.into()).await;
                 sent.is_ok().then_some(message.sent_ns)

@@ -14,17 +14,18 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
 
+use crate::base::failure::Failure;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
-use crate::observe::view::RemarkKind;
+use crate::inspect;
 use crate::pipeline::{Pipeline, Settings, Step};
-use crate::present::assessment::{Assessment, Status};
+use crate::present::assessment::Status;
 use crate::present::report::selection::ChosenGroups;
-use crate::present::report::style::Style;
-use crate::present::screen::{Line, Reaction, Viewer, plain_line};
+use crate::present::screen::{Reaction, Viewer, plain_line};
 use crate::present::status::{Limits, RecentEvents, StatusContext, SystemStatus, Totals};
+use crate::present::text::line::Line;
+use crate::present::text::style::Style;
 use crate::shell::clock::Clock;
-use crate::shell::failure::Failure;
 use crate::shell::nats::admin::is_admin;
 use crate::shell::nats::collect::{CollectorOptions, WakeReason};
 use crate::shell::nats::config::ConnectConfig;
@@ -43,15 +44,15 @@ const CLOSE_MAX: Duration = Duration::from_millis(500);
 
 /// The result of the last epoch.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub(crate) struct Seen {
     /// The state of the system.
-    pub status: Arc<SystemStatus>,
+    pub(crate) status: Arc<SystemStatus>,
     /// The error, if the poll failed.
-    pub trouble: Option<String>,
+    pub(crate) trouble: Option<String>,
 }
 
 /// Polls the system continuously for the live view.
-pub struct Observer {
+pub(crate) struct Observer {
     poller: Poller,
     pipeline: Pipeline,
     chosen: ChosenGroups,
@@ -68,17 +69,8 @@ pub struct Observer {
 
 impl Observer {
     /// Connects and runs the first epoch. Fails if that poll fails, or if a requested group doesn't exist.
-    pub async fn start(
-        config: &ConnectConfig,
-        settings: Settings,
-        chosen: ChosenGroups,
-    ) -> Result<(Self, Seen), Failure> {
-        Self::start_with_assets(config, settings, chosen, None).await
-    }
-
-    /// Like [`Self::start`], but also checks the streams and consumers if the watchers' subject `prefix` is
-    /// given.
-    pub(crate) async fn start_with_assets(
+    /// Streams and consumers are checked too if the watchers' subject `prefix` is given.
+    pub(crate) async fn start(
         config: &ConnectConfig,
         settings: Settings,
         chosen: ChosenGroups,
@@ -139,14 +131,11 @@ impl Observer {
         let PollResult { gathered, trouble } =
             self.poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
         self.config.preferred = self.poller.address();
-        self.pipeline.confirmed_inventories = Some(self.assets.inventories(gathered.closed));
-        let mut step = self.pipeline.step(&gathered);
+        let inventories = self.assets.inventories(gathered.closed);
+        let step =
+            inspect::watch::step(&mut self.pipeline, &gathered, inventories, self.watcher.has_timed_out);
         let report = self.watcher.report_for(&step.view);
         (self.pipeline.watcher_alerts, self.assets.group_names) = (report.alerts, report.names);
-        if self.watcher.has_timed_out {
-            let text = "no watcher responded in time, so open alerts may be missing";
-            step.remark(RemarkKind::Note, text.to_owned());
-        }
         self.watcher.request_if_due(gathered.closed);
         self.totals.take(&step.view.epoch);
         for outgoing in &step.events {
@@ -169,13 +158,9 @@ impl Observer {
             login: &self.config.advice_flags(self.config.preferred.as_ref(), self.config.is_admin),
             limits: Limits::SCREEN,
         };
-        let (selected, assets) = (self.chosen.selected(step), self.assets.current());
-        let assessment = Assessment::new(&selected, context.alerts).with_assets(assets);
-        let mut status = SystemStatus::of_chosen(&assessment, &self.chosen, &context);
-        let mut alerts = self.pipeline.watcher_alerts.clone();
-        alerts.retain(|alert| self.chosen.contains(&alert.group));
-        status.add_alerts(&alerts, &assessment, &self.pipeline.settings().rules, context.login);
-        status.note_assets(assets);
+        let (alerts, rules) = (&self.pipeline.watcher_alerts, &self.pipeline.settings().rules);
+        let mut status =
+            inspect::watch::status(step, &self.chosen, self.assets.current(), alerts, rules, &context);
         status.add_own_flags(&self.config.own_flags(&self.pipeline.settings().prefix));
         let rejection = *self.rejection.borrow();
         if let Some(rejection) = rejection {
@@ -248,7 +233,7 @@ impl Observer {
 }
 
 /// Runs the full-screen view until the user quits or `stopped` completes.
-pub async fn on_terminal(
+pub(crate) async fn on_terminal(
     (observer, first): (Observer, Seen),
     only_problems: bool,
     style: Style,
@@ -298,11 +283,11 @@ pub async fn on_terminal(
 
 /// A callback that receives every status, plus a line of text if the status has changed. It returns false
 /// when the output is closed.
-pub type Tell<'a> = dyn FnMut(&SystemStatus, Option<Line>) -> Result<bool, Failure> + 'a;
+pub(crate) type Tell<'a> = dyn FnMut(&SystemStatus, Option<Line>) -> Result<bool, Failure> + 'a;
 
 /// Passes each status to `emit`, for output without a terminal, until the output is closed or `stopped`
 /// completes.
-pub async fn in_lines(
+pub(crate) async fn in_lines(
     (observer, first): (Observer, Seen),
     stopped: impl Future<Output = ()>,
     emit: &mut Tell<'_>,

@@ -8,7 +8,6 @@
 
 use std::time::Duration;
 
-use super::{Daemon, Phase};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::watcher::election::Role;
@@ -26,45 +25,22 @@ const STATUS_MAX: usize = 500;
 
 /// The state of a watcher, as reported to the service manager.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// Whether the watcher has completed a poll, or is a standby or reserve.
-    pub ready: bool,
+    pub(crate) ready: bool,
     /// Whether the watcher's epochs finish on time.
-    pub works: bool,
+    pub(crate) works: bool,
     /// Whether the watcher is shutting down.
-    pub stopping: bool,
+    pub(crate) stopping: bool,
     /// A human-readable status line.
-    pub status: String,
+    pub(crate) status: String,
 }
 
 impl Progress {
     /// The progress of a watcher that is looking for its first server.
-    pub fn connecting() -> Self {
+    pub(crate) fn connecting() -> Self {
         let status = "connecting to NATS (see the log for errors)".to_owned();
         Self { ready: false, works: true, stopping: false, status }
-    }
-}
-
-impl Daemon {
-    /// Returns this watcher's readiness and status line, for the service manager.
-    pub fn progress(&self, now: Stamp) -> Progress {
-        let vitals = self.vitals(now);
-        let role = self.role();
-        let seen = self.last().map(|step| step.heartbeat.summary.as_str());
-        let status = match (role, seen) {
-            (Role::Reserve, _) => "in reserve: another watcher is active".to_owned(),
-            (Role::Standby, Some(seen)) => format!("standby; {seen}"),
-            (Role::Joining | Role::Candidate | Role::Active, Some(seen)) => seen.to_owned(),
-            (Role::Standby | Role::Joining | Role::Candidate | Role::Active, None) => {
-                "connected, waiting for the first poll".to_owned()
-            }
-        };
-        Progress {
-            ready: vitals.complete.is_some() || vitals.follows,
-            works: !vitals.stuck,
-            stopping: matches!(self.phase, Phase::ShuttingDown(_)),
-            status,
-        }
     }
 }
 
@@ -80,7 +56,7 @@ struct ReportedState {
 
 /// Decides what to report to the service manager.
 #[derive(Clone, Debug, Default)]
-pub struct Supervision {
+pub(crate) struct Supervision {
     /// The timeout of the service manager's watchdog, if it has one.
     watchdog: Option<Duration>,
     reported: ReportedState,
@@ -88,13 +64,13 @@ pub struct Supervision {
 
 impl Supervision {
     /// Creates a reporter. `watchdog` is the timeout of the service manager's watchdog, if it has one.
-    pub fn new(watchdog: Option<Duration>) -> Self {
+    pub(crate) fn new(watchdog: Option<Duration>) -> Self {
         Self { watchdog, reported: ReportedState::default() }
     }
 
     /// Passes the `sd_notify` message that is due, if any, to `send`. If `send` returns false, the message is
     /// repeated next time.
-    pub fn tell(&mut self, progress: &Progress, now: Stamp, send: impl FnOnce(&str) -> bool) {
+    pub(crate) fn tell(&mut self, progress: &Progress, now: Stamp, send: impl FnOnce(&str) -> bool) {
         let mut message = String::new();
         let mut reported = self.reported.clone();
         if progress.ready && !reported.ready {
@@ -130,7 +106,7 @@ impl Supervision {
 
     /// When to call [`Self::tell`] next if nothing else happens. Returns `None` before the first call, or if
     /// no periodic message is needed.
-    pub fn due(&self) -> Option<Stamp> {
+    pub(crate) fn due(&self) -> Option<Stamp> {
         let feeding = self.watchdog.map(|timeout| timeout / WATCHDOG_PINGS_PER_TIMEOUT);
         let every =
             feeding.into_iter().chain((!self.reported.ready).then_some(START_REPORTED_EVERY)).min()?;

@@ -8,7 +8,7 @@ use crate::input::recording::{RecordingClock, items};
 use crate::message::incidents::Incidents;
 use crate::observe::view::HistoryTimes;
 use crate::observe::wire::health::{decode_healthz, decode_raftz};
-use crate::observe::wire::{self, Changes, Reject, Templates, decode_jsz};
+use crate::observe::wire::{self, Reject, decode_jsz};
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
 use crate::present::report::{CheckReport, Report, nagios, prometheus};
@@ -65,20 +65,9 @@ fn is_read<T>(decoded: Result<T, Reject>) -> bool {
     decoded.inspect_err(|reject| check_message(&reject.detail)).is_ok()
 }
 
-/// Checks that the three JSZ decoders (template, strict and lenient) agree.
-fn jsz(sample: &[u8], input: &[u8]) -> bool {
-    let (decoded, mut templates) = (decode_jsz(input), Templates::default());
-    for (before, payload) in [(sample, input), (input, sample)] {
-        let mut changes = Changes::default();
-        let read = templates.decode_jsz(before);
-        assert_eq!(read.clone().map(|(reply, _)| reply), decode_jsz(before));
-        if let Ok((mut last, Some(template))) = read
-            && template.repeats(payload, &last, &mut changes)
-        {
-            changes.apply(&mut last);
-            assert_eq!(Ok(last), decode_jsz(payload));
-        }
-    }
+/// Checks that the strict and the lenient JSZ decoder agree.
+fn jsz(_: &[u8], input: &[u8]) -> bool {
+    let decoded = decode_jsz(input);
     if let (Ok(strict), Some(rest)) = (&decoded, input.strip_prefix(b"{"))
         && strict.flaws.is_empty()
     {

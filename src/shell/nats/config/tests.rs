@@ -1,7 +1,7 @@
 use std::path::Path;
 
 use super::*;
-use crate::shell::failure::FailureKind;
+use crate::base::failure::FailureKind;
 
 /// Returns an environment with its own home directory, so that no test depends on the machine.
 fn env(home: &Path, variables: &[(&str, &str)]) -> Env {
@@ -409,6 +409,14 @@ fn secrets_are_read_from_env_file_and_data_uris() {
 }
 
 #[test]
+fn stray_percent_sign_is_rejected() {
+    assert_eq!(secret::percent_decode("%25%2f+é"), Some("%/+é".into()));
+    for text in ["%", "a%2", "%2g", "%%41", "%41%é", "%+1"] {
+        assert_eq!(secret::percent_decode(text), None, "{text}");
+    }
+}
+
+#[test]
 fn config_errors_have_hints_and_hide_secrets() {
     let home = home();
     context(home.path(), "prod", "{}", false);
@@ -509,7 +517,7 @@ fn debug_output_hides_secrets() {
 
 #[cfg(feature = "cli")]
 #[test]
-fn flags_accept_aliases_and_document_their_env_vars() {
+fn flags_parse_and_document_their_env_vars() {
     use clap::{Args, Command, FromArgMatches};
 
     let command = ConnectFlags::augment_args(Command::new("x"));
@@ -517,8 +525,7 @@ fn flags_accept_aliases_and_document_their_env_vars() {
         let matches = command.clone().try_get_matches_from([&["x"], line].concat())?;
         ConnectFlags::from_arg_matches(&matches)
     };
-    let flags =
-        parse(&["--servers", "a", "--tlscacert", "/ca", "--timeout", "1m", "--tlsfirst"]).expect("flags");
+    let flags = parse(&["--server", "a", "--tlsca", "/ca", "--timeout", "1m", "--tlsfirst"]).expect("flags");
     assert_eq!((flags.server, flags.tlsca.as_deref()), (some("a"), Some("/ca")));
     assert_eq!((flags.timeout, flags.tlsfirst), (Some(Duration::from_secs(60)), true));
     assert_eq!(parse(&["-s", "b"]).expect("flags").server, some("b"));

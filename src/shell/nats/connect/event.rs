@@ -11,7 +11,7 @@ use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-pub use crate::doctor::Operation;
+pub(crate) use crate::doctor::Operation;
 
 use super::dial::Dialer;
 use super::servers::{Candidate, DisconnectReason, LostConnection, ServerPool};
@@ -21,7 +21,7 @@ use crate::shell::nats::config::ConnectionRole;
 
 /// Something that happened to the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LinkEvent {
+pub(crate) enum LinkEvent {
     /// Connected, for the first time or again.
     Connected,
     /// The connection is lost; the client is reconnecting.
@@ -314,7 +314,8 @@ impl ConnectionMonitor {
         // an ordinary connection failure.
         self.state.reconnect_failed.notify_one();
         if !self.state.has_logged_failure.swap(true, Ordering::Relaxed) {
-            let reason = super::client_versions::without_api_advice(reason);
+            // The client appends advice to call a method such as `tls_optional()`, which our users cannot follow.
+            let reason = reason.split_once("; tls_").map_or(reason, |(reason, _)| reason);
             tracing::warn!(server = url(server), reason, "{}still not connected", self.role.prefix());
         }
     }

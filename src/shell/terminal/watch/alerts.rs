@@ -7,10 +7,10 @@ use serde::Deserialize;
 use tokio::task::JoinSet;
 
 use crate::base::stamp::Stamp;
-use crate::decide::watcher_report::{GroupNames, WatcherReport};
+use crate::decide::watcher_report::{GroupNames, NoResponse, WatcherReport};
 use crate::observe::view::ClusterView;
 use crate::pipeline::Pipeline;
-use crate::shell::nats::ask_watcher::{NoResponse, query_watcher};
+use crate::shell::nats::ask_watcher::query_watcher;
 use crate::shell::nats::connect::FailoverHandle;
 
 const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
@@ -18,7 +18,7 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
 /// look like a recovery.
 const HELD_FOR: Duration = Duration::from_secs(10);
 
-/// The reply on `<prefix>.alerts`. Watchers up to 0.5.0 send only the alerts.
+/// The reply on `<prefix>.alerts`.
 #[derive(Default, Deserialize)]
 struct Reply {
     #[serde(flatten)]

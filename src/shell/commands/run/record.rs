@@ -1,0 +1,62 @@
+//! Keeps the recording of `metawatch run` from filling the disk, with a size limit and by reopening the file
+//! on SIGHUP.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::shell::files::record::Rotation;
+
+/// The minimum for `--record-max-size`. The current and the rotated recording must each have room for one
+/// poll.
+const BYTES_MIN: f64 = 20_000.0;
+
+/// Installs the SIGHUP handler, which has the recording reopened. Must be called within a tokio runtime.
+pub(super) fn reopen_on_hangup(rotation: &Rotation, is_recording: bool) {
+    // Leave SIGHUP unhandled if the watcher runs in a terminal and isn't recording, so that closing the
+    // terminal still stops the process.
+    if is_recording || !std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+        set_on_hangup(rotation.reopen.clone());
+    }
+}
+
+fn set_on_hangup(flag: Arc<AtomicBool>) {
+    let set = move || flag.store(true, Ordering::Relaxed);
+    #[cfg(unix)]
+    if let Ok(mut hangups) = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup()) {
+        tokio::spawn(async move {
+            while hangups.recv().await.is_some() {
+                set();
+            }
+        });
+    }
+    #[cfg(not(unix))]
+    drop(set);
+}
+
+pub(super) fn size(text: &str) -> Result<u64, &'static str> {
+    const FORM: &str = "expected a size like 500MB or 2GiB";
+    let text = text.to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let unit = unit.strip_suffix('b').unwrap_or(unit);
+    let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1_000_f64), |prefix| (prefix, 1_024.0));
+    let (power, _) = (0..).zip(["", "k", "m", "g", "t"]).find(|(_, known)| *known == prefix).ok_or(FORM)?;
+    let bytes = number.trim().parse::<f64>().map_err(|_| FORM)? * base.powi(power);
+    if bytes < BYTES_MIN { Err("it must be at least 20kB") } else { Ok(bytes as u64) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::size;
+
+    #[test]
+    fn parses_decimal_and_binary_sizes() {
+        for (text, bytes) in
+            [("20000", 20_000), ("500MB", 500_000_000), ("1.5 g", 1_500_000_000), ("2Mi", 2 << 20)]
+        {
+            assert_eq!(size(text), Ok(bytes));
+        }
+        for text in ["", "MB", "100", "-1GB", "1,5GB", "1e9", "nan", "5 parsecs"] {
+            assert!(size(text).is_err(), "{text}");
+        }
+    }
+}
