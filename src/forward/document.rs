@@ -24,7 +24,6 @@ pub(crate) struct Document {
 /// The kinds of document. The forwarder writes all of them itself, except for events.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "type")]
-#[expect(clippy::large_enum_variant, reason = "it is only stored behind an Arc")]
 pub(super) enum Content {
     /// A change of an incident that has no event, because it was inferred from heartbeats or the alert expired.
     #[serde(rename = "io.metawatch.forward.v1.incident")]
