@@ -1,7 +1,7 @@
 //! The subcommands, one per file. Each converts its flags into settings for the core, and prints the result.
 //!
 //! A subcommand is a variant of `Action`. Its flags are one `Args` struct in its file, which flattens those
-//! that it shares with other commands (see [`cli`]). `--help`, the man page and the completions are
+//! that it shares with other commands (see `shell::cli`). `--help`, the man page and the completions are
 //! generated from these structs.
 
 mod check;

@@ -214,14 +214,12 @@ impl Player {
         }
     }
 
-    #[cfg(feature = "shell")]
     pub(crate) fn with_planned_grace(mut self, grace: Option<Duration>) -> Self {
         self.pipeline.planned_grace = grace;
         self
     }
 
     /// Tells the checks where the replies come from.
-    #[cfg(feature = "cli")]
     pub(crate) fn reading(mut self, source: crate::decide::check::source::Source) -> Self {
         self.pipeline.source = source;
         self
