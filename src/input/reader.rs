@@ -449,8 +449,6 @@ pub(crate) fn unreadable(name: &str, error: &io::Error) -> Failure {
         "recover the readable part and use that: `gzip -dc FILE > RECORDING`"
     } else if error.kind() == ErrorKind::FileTooLarge {
         "if this is the right file, unpack it first"
-    } else if error.kind() == ErrorKind::Unsupported && error.raw_os_error().is_none() {
-        "save the file as UTF-8, or as UTF-16 with a byte order mark"
     } else {
         "pass the path of a file that this user can read, or - for stdin"
     };

@@ -1,7 +1,7 @@
 //! Reads user-supplied text files, which may be encoded in UTF-8, or in UTF-16 with a byte order mark.
 
 use std::fs::File;
-use std::io::{self, Cursor, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
@@ -19,11 +19,8 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
             format!("it is larger than the limit of {MIB_MAX} MiB"),
         ));
     }
-    if bytes.starts_with(b"\xff\xfe\0\0") || bytes.starts_with(b"\0\0\xfe\xff") {
-        return Err(io::Error::new(ErrorKind::InvalidData, "it is saved as UTF-32, not as UTF-8 or UTF-16"));
-    }
     let mut text = Vec::new();
-    as_utf8(bytes.as_slice())?.read_to_end(&mut text)?;
+    as_utf8(bytes.as_slice()).read_to_end(&mut text)?;
     Ok(text)
 }
 
@@ -44,18 +41,8 @@ pub(crate) async fn in_background<T: Send + 'static>(
 
 /// Returns `text` as UTF-8, without a byte order mark. PowerShell writes UTF-16 when output goes into a file.
 /// Invalid UTF-8 is passed on as it is, for the caller to report.
-pub(crate) fn as_utf8(mut text: impl Read) -> io::Result<impl Read> {
-    let mut head = Vec::new();
-    text.by_ref().take(2).read_to_end(&mut head)?;
-    // Valid input starts with an ASCII character, which has one zero byte in UTF-16. Read as UTF-8, such a file
-    // would fail with an error that doesn't mention its encoding.
-    if matches!(head[..], [1..=0x7f, 0] | [0, 1..=0x7f]) {
-        return Err(io::Error::new(ErrorKind::Unsupported, "it looks like UTF-16 without a byte order mark"));
-    }
-    Ok(DecodeReaderBytesBuilder::new()
-        .utf8_passthru(true)
-        .strip_bom(true)
-        .build(Cursor::new(head).chain(text)))
+pub(crate) fn as_utf8(text: impl Read) -> impl Read {
+    DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(text)
 }
 
 #[cfg(test)]
@@ -64,7 +51,7 @@ mod tests {
 
     fn decoded(bytes: &[u8]) -> io::Result<Vec<u8>> {
         let mut text = Vec::new();
-        as_utf8(bytes)?.read_to_end(&mut text).map(|_| text)
+        as_utf8(bytes).read_to_end(&mut text).map(|_| text)
     }
 
     /// A recording can begin with zeros, for example after `logrotate` has truncated it.
@@ -85,7 +72,7 @@ mod tests {
             for text in ["", "{", &long] {
                 assert_eq!(decoded(&encoded(&format!("\u{feff}{text}"))).unwrap(), text.as_bytes());
             }
-            assert_eq!(decoded(&encoded("{}")).unwrap_err().kind(), ErrorKind::Unsupported);
+            assert_eq!(decoded(&encoded("{}")).unwrap(), encoded("{}"));
         }
     }
 
@@ -100,7 +87,7 @@ mod tests {
         }
         for line in [&b"{}\n"[..], b"\xef\xbb\xbf{}\n", b"\xff\xfe{\0}\0\n\0"] {
             let mut text = Vec::new();
-            let error = as_utf8(line.chain(Blocked)).unwrap().read_to_end(&mut text).unwrap_err();
+            let error = as_utf8(line.chain(Blocked)).read_to_end(&mut text).unwrap_err();
             assert_eq!((text.as_slice(), error.kind()), (&b"{}\n"[..], ErrorKind::WouldBlock));
         }
     }

@@ -261,9 +261,7 @@ fn utf16_without_byte_order_mark_is_rejected() {
     for arguments in [&["replay", "-"][..], &["check", "--from", "-"]] {
         let output = feed(arguments, &utf16(&lines(&one_offline("s3")))[2..]);
         assert_ne!(output.code, Some(0), "{output:?}");
-        for words in ["it looks like UTF-16 without a byte order mark", "save the file as UTF-8"] {
-            assert!(output.err.contains(words), "{output:?}");
-        }
+        assert!(output.err.contains("error: stdin contains no readable poll or server reply"), "{output:?}");
     }
 }
 

@@ -67,8 +67,7 @@ pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
             unpacked: 0,
         });
     }
-    let text = as_utf8(whole).map_err(|error| unreadable(name, &error))?;
-    Ok(Content::Text(Box::new(text)))
+    Ok(Content::Text(Box::new(as_utf8(whole))))
 }
 
 /// A gzip reader that enforces [`RATIO_MAX`], and mentions gzip in its errors because the decoder doesn't.
