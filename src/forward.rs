@@ -105,7 +105,8 @@ pub(crate) use saved::SavedForward;
 use silence::SilenceDetector;
 pub(crate) use silence_cause::ConnectionStatus;
 use systems::evidence::AlertSubject;
-use systems::{SystemId, SystemState, Systems};
+use systems::state::SystemState;
+use systems::{SystemId, Systems};
 
 /// The largest number of open alerts that are tracked.
 const ALERTS_MAX: usize = 1_000;
@@ -492,8 +493,9 @@ impl Forward {
     /// Returns the next post for any receiver that is not busy, and marks it as in flight.
     pub(crate) fn poll_post(&mut self, now: Stamp) -> Option<Post> {
         let mut receivers = self.dispatcher.receivers.iter_mut().enumerate();
-        receivers
-            .find_map(|(receiver, it)| it.poll_post(receiver, &self.dispatcher.alerts, &self.systems, now))
+        receivers.find_map(|(receiver, it)| {
+            it.poll_post(receiver, self.dispatcher.alerts.by_identity(), &self.systems, now)
+        })
     }
 
     /// Whether a receiver's in-flight post is outdated, because its incident has since resolved or fired
@@ -533,7 +535,8 @@ impl Forward {
         let kept = systems.silences().map(|silence| silence.since.plus(self.rules.keep));
         let kept = kept.filter(|at| !now.has_reached(*at));
         let unmonitored = systems.has_unmonitored().then(|| systems.started.plus(self.rules.keep));
-        let posts = receivers.iter().filter_map(|receiver| receiver.next_at(alerts, systems, now));
+        let posts =
+            receivers.iter().filter_map(|receiver| receiver.next_at(alerts.by_identity(), systems, now));
         let timers = self.quiet_at().into_iter().chain(resends).chain(kept).chain(unmonitored);
         timers.chain(held.next_release_at()).chain(posts).min_by_key(|at| at.steady_ns())
     }
@@ -541,7 +544,7 @@ impl Forward {
     /// Whether all notifications that are due have been delivered.
     pub(crate) fn is_idle(&self, now: Stamp) -> bool {
         let Dispatcher { receivers, alerts, .. } = &self.dispatcher;
-        receivers.iter().all(|receiver| receiver.is_idle(alerts, &self.systems, now))
+        receivers.iter().all(|receiver| receiver.is_idle(alerts.by_identity(), &self.systems, now))
     }
 
     /// Returns the number of events that are queued for webhooks.

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::alerts::{AlertmanagerAlert, Alerts};
 use super::delivery_log::Delivered;
 use super::identity::AlertIdentity;
 use super::notification::Annotations;
@@ -48,6 +47,47 @@ struct Alert<'a> {
     starts_at: String,
     #[serde(rename = "endsAt")]
     ends_at: String,
+}
+
+pub(super) type AlertmanagerAlerts = BTreeMap<AlertIdentity, AlertmanagerAlert>;
+
+/// The current state of an alert, as it is posted to Alertmanager.
+#[derive(Clone, Debug)]
+pub(super) struct AlertmanagerAlert {
+    pub(super) identity: AlertIdentity,
+    pub(super) annotations: Annotations,
+    pub(super) since: Stamp,
+    /// The alert's version, which is compared with the version that each Alertmanager has accepted. It is the
+    /// value of `Alerts::changes` when the alert last changed.
+    pub(super) state: u64,
+    pub(super) resolved_at: Option<Stamp>,
+    /// The IDs of the open incidents that share this alert's labels.
+    pub(super) incidents: BTreeSet<String>,
+    /// Whether this entry exists only to resolve an alert that another forwarder may have opened. Such a
+    /// resolution is posted once, without repetitions.
+    pub(super) is_foreign: bool,
+    /// For an open alert that was restored from the state file, the time before which it isn't posted. The
+    /// alert may have resolved during the restart.
+    pub(super) held_until: Option<Stamp>,
+    /// The alert isn't re-sent before this time. Set while we defer its resolution, because another forwarder
+    /// may have delivered that resolution, and re-sending would page again.
+    pub(super) paused_until: Option<Stamp>,
+}
+
+impl AlertmanagerAlert {
+    pub(super) fn new(identity: AlertIdentity, annotations: Annotations, since: Stamp, state: u64) -> Self {
+        Self {
+            identity,
+            annotations,
+            since,
+            state,
+            resolved_at: None,
+            incidents: BTreeSet::new(),
+            is_foreign: false,
+            held_until: None,
+            paused_until: None,
+        }
+    }
 }
 
 /// The delivery state of the alerts at one Alertmanager.
@@ -141,8 +181,9 @@ impl PostedStates {
 
     /// Records the time at which each critical alert became due, so that the dead man's switch can detect
     /// stalled deliveries. Call this even if nothing can be posted now.
-    pub(super) fn start_waits(&mut self, alerts: &Alerts, systems: &Systems, now: Stamp) {
-        for alert in alerts.iter().filter(|alert| alert.resolved_at.is_none() && alert.identity.is_critical())
+    pub(super) fn start_waits(&mut self, alerts: &AlertmanagerAlerts, systems: &Systems, now: Stamp) {
+        for alert in
+            alerts.values().filter(|alert| alert.resolved_at.is_none() && alert.identity.is_critical())
         {
             if !self.critical_since.contains_key(&alert.identity) && self.is_due(alert, systems, now) {
                 self.critical_since.insert(alert.identity.clone(), now);
@@ -164,8 +205,13 @@ impl PostedStates {
     }
 
     /// Returns the body of the next post, if any alert is due, and marks its alerts as in flight.
-    pub(super) fn next(&mut self, alerts: &Alerts, systems: &Systems, now: Stamp) -> Option<String> {
-        let due = || alerts.iter().filter(|alert| self.is_due(alert, systems, now));
+    pub(super) fn next(
+        &mut self,
+        alerts: &AlertmanagerAlerts,
+        systems: &Systems,
+        now: Stamp,
+    ) -> Option<String> {
+        let due = || alerts.values().filter(|alert| self.is_due(alert, systems, now));
         let together = due().filter(|alert| !self.posted_singly.contains(&alert.identity));
         let mut posted: Vec<&AlertmanagerAlert> = together.collect();
         posted.sort_by_key(|alert| {
@@ -260,8 +306,13 @@ impl PostedStates {
     }
 
     /// When the next alert is due.
-    pub(super) fn next_at(&self, alerts: &Alerts, systems: &Systems, now: Stamp) -> Option<Stamp> {
-        alerts.iter().filter_map(|alert| self.due_at(alert, systems, now)).min_by_key(|at| at.steady_ns())
+    pub(super) fn next_at(
+        &self,
+        alerts: &AlertmanagerAlerts,
+        systems: &Systems,
+        now: Stamp,
+    ) -> Option<Stamp> {
+        alerts.values().filter_map(|alert| self.due_at(alert, systems, now)).min_by_key(|at| at.steady_ns())
     }
 
     /// Whether the current state of an alert was accepted.

@@ -1,10 +1,11 @@
 //! The incidents that are open, and the alerts that represent them at Alertmanager.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::alertmanager::{AlertmanagerAlert, AlertmanagerAlerts};
 use super::document::Document;
 use super::identity::AlertIdentity;
 use super::message::already_over_summary;
@@ -20,50 +21,6 @@ use crate::message::{ActiveAlert, Severity, State};
 /// Alertmanager doesn't notify for an alert that arrives resolved, so the warning must outlast the default
 /// `group_wait` of 30 s.
 const BRIEF_WARNING_DURATION: Duration = Duration::from_secs(60);
-
-/// The current state of an alert, as it is posted to Alertmanager.
-#[derive(Clone, Debug)]
-pub(super) struct AlertmanagerAlert {
-    pub(super) identity: AlertIdentity,
-    pub(super) annotations: Annotations,
-    pub(super) since: Stamp,
-    /// The alert's version, which is compared with the version that each Alertmanager has accepted. It is the
-    /// value of `Alerts::changes` when the alert last changed.
-    pub(super) state: u64,
-    pub(super) resolved_at: Option<Stamp>,
-    /// The IDs of the open incidents that share this alert's labels.
-    incidents: BTreeSet<String>,
-    /// Whether this entry exists only to resolve an alert that another forwarder may have opened. Such a
-    /// resolution is posted once, without repetitions.
-    pub(super) is_foreign: bool,
-    /// For an open alert that was restored from the state file, the time before which it isn't posted. The
-    /// alert may have resolved during the restart.
-    pub(super) held_until: Option<Stamp>,
-    /// The alert isn't re-sent before this time. Set while we defer its resolution, because another forwarder
-    /// may have delivered that resolution, and re-sending would page again.
-    pub(super) paused_until: Option<Stamp>,
-}
-
-impl AlertmanagerAlert {
-    fn new(identity: AlertIdentity, annotations: Annotations, since: Stamp, state: u64) -> Self {
-        Self {
-            identity,
-            annotations,
-            since,
-            state,
-            resolved_at: None,
-            incidents: BTreeSet::new(),
-            is_foreign: false,
-            held_until: None,
-            paused_until: None,
-        }
-    }
-
-    /// Whether the alert has resolved, and every Alertmanager has accepted the resolution.
-    fn is_resolution_accepted(&self, receivers: &[Receiver]) -> bool {
-        self.resolved_at.is_some() && alertmanagers(receivers).all(|posted| posted.has_accepted(self))
-    }
-}
 
 /// An open incident, with the identity of its alert.
 #[derive(Clone, Debug)]
@@ -107,7 +64,7 @@ pub(super) struct Alerts {
     /// By incident ID.
     open_incidents: BTreeMap<String, OpenIncident>,
     /// The alerts of the open incidents, and the resolved alerts that have yet to be posted or repeated.
-    alerts: BTreeMap<AlertIdentity, AlertmanagerAlert>,
+    alerts: AlertmanagerAlerts,
     changes: u64,
     /// Whether the warning about too many alerts has been logged.
     logged_full: bool,
@@ -116,6 +73,10 @@ pub(super) struct Alerts {
 impl Alerts {
     pub(super) fn iter(&self) -> impl Iterator<Item = &AlertmanagerAlert> {
         self.alerts.values()
+    }
+
+    pub(super) fn by_identity(&self) -> &AlertmanagerAlerts {
+        &self.alerts
     }
 
     pub(super) fn open_incidents(&self) -> &BTreeMap<String, OpenIncident> {
@@ -336,7 +297,7 @@ impl Alerts {
     /// Removes the resolutions that every Alertmanager has accepted. During a partition, a forwarder on the
     /// other side may have reopened the same alert, and repeating our old resolution would close it.
     pub(super) fn stop_repeating_resolutions(&mut self, receivers: &mut [Receiver]) {
-        self.remove_if(receivers, AlertmanagerAlert::is_resolution_accepted);
+        self.remove_if(receivers, is_resolution_accepted);
     }
 
     /// Evicts the least urgent resolved alert. This is safe even if an unreachable Alertmanager hasn't
@@ -372,7 +333,7 @@ impl Alerts {
             |incident: &String| self.open_incidents.get(incident).and_then(|open| open.system.clone());
         // Don't save resolutions that every Alertmanager has accepted. By the time we restart, another
         // forwarder may have reopened the alert, and repeating our old resolution would close it.
-        let alerts = self.iter().filter(|alert| !alert.is_resolution_accepted(receivers));
+        let alerts = self.iter().filter(|alert| !is_resolution_accepted(alert, receivers));
         let saved = alerts.map(|alert| SavedAlertmanagerAlert {
             identity: alert.identity.clone(),
             annotations: alert.annotations.clone(),
@@ -396,4 +357,9 @@ impl Alerts {
             self.alerts.insert(identity, alert);
         }
     }
+}
+
+/// Whether the alert has resolved, and every Alertmanager has accepted the resolution.
+fn is_resolution_accepted(alert: &AlertmanagerAlert, receivers: &[Receiver]) -> bool {
+    alert.resolved_at.is_some() && alertmanagers(receivers).all(|posted| posted.has_accepted(alert))
 }

@@ -4,7 +4,7 @@
 //! several times for one outage. Those alerts refer to the incident of the lost quorum, so chats and pagers
 //! get only that incident.
 
-use super::alerts::OpenIncident;
+use super::identity::AlertIdentity;
 use super::notification::Notification;
 use crate::message::State;
 
@@ -30,8 +30,8 @@ pub(super) struct Relevance {
 }
 
 impl Relevance {
-    /// `open` is the notification's incident, if it is open.
-    pub(super) fn of(notification: &Notification, open: Option<&OpenIncident>, only_firing: bool) -> Self {
+    /// `open` has the labels of the notification's incident, if that is open.
+    pub(super) fn of(notification: &Notification, open: Option<&AlertIdentity>, only_firing: bool) -> Self {
         let (is_resolution, before) = (notification.state == State::Resolved, notification.before);
         // `--only-firing` forwards a resolution only if its alert has fired. That includes an alert that is
         // still open here because we missed its resolution, even if it has returned as suspected. An event
@@ -41,7 +41,7 @@ impl Relevance {
         // Check whether the alert is only a symptom of a lost quorum. A resolution that is inferred from
         // heartbeats doesn't say, so look at the open alert too.
         let is_part = notification.identity.is_folded()
-            || (is_resolution && open.is_some_and(|open| open.identity.is_folded()));
+            || (is_resolution && open.is_some_and(AlertIdentity::is_folded));
         let is_second_resolution =
             is_resolution && (notification.is_catch_up || before == Some(State::Resolved));
         Self {

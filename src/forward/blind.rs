@@ -7,19 +7,10 @@
 use std::time::Duration;
 
 use super::silence_cause::SilenceCause;
+use super::systems::state::Blindness;
 use super::systems::{SystemId, Systems};
 use crate::base::stamp::Stamp;
 use crate::message::{BLIND_MAX, Heartbeat};
-
-/// A period in which heartbeats arrive, but their watcher sees no meta group peer (it is "blind").
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Blindness {
-    pub(super) cause: SilenceCause,
-    /// When the first heartbeat from the blind watcher arrived.
-    pub(super) since: Stamp,
-    /// When the blind watcher counts as stopped, unless it sends another heartbeat.
-    pub(super) until: Stamp,
-}
 
 /// Handles a heartbeat from a blind watcher, which sees no meta group peer. Returns false for any other
 /// heartbeat. If servers respond and their system has never had a meta group, there are no peers to see,

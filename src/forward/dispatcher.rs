@@ -137,7 +137,7 @@ impl Dispatcher {
             systems.entry(&notification.system).orphans.possible_partition = true;
         }
         let open = self.alerts.open_incidents().get(&notification.incident);
-        let relevance = Relevance::of(&notification, open, self.only_firing);
+        let relevance = Relevance::of(&notification, open.map(|it| &it.identity), self.only_firing);
         let notification = Notification { identity: self.alerts.identity_for(&notification), ..notification };
         self.receivers
             .iter_mut()
@@ -333,9 +333,9 @@ impl Dispatcher {
         for incident in over {
             lines.extend(self.send_deferred(&incident, systems, now));
             let open = self.alerts.open_incidents().get(&incident).zip(systems.incidents.get(&incident));
-            match open
-                .map(|(open, known)| Notification::of_expired(known, open, &systems.name_of(system), now))
-            {
+            match open.map(|(open, known)| {
+                Notification::of_expired(known, &open.identity, &open.system, &systems.name_of(system), now)
+            }) {
                 Some(resolution) => lines.extend(self.fan_out(resolution.after_firing(), systems, now)),
                 None => self.alerts.remove_incident(&incident, now),
             }

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use super::alerts::OpenIncident;
 use super::document::{Content, Document, IncidentChange, OwnAlert, QuorumResolution};
 use super::identity::{AlertIdentity, NAME_MAX};
 use super::message::{Message, QUIET, QUIET_ADVICE, advice_text};
@@ -206,9 +205,15 @@ impl Notification {
 
     /// Creates the resolution of an incident whose system has sent no heartbeat for `--keep`. `name` is the
     /// system's display name.
-    pub(super) fn of_expired(known: &ActiveAlert, open: &OpenIncident, name: &str, now: Stamp) -> Self {
+    pub(super) fn of_expired(
+        known: &ActiveAlert,
+        identity: &AlertIdentity,
+        system: &Option<String>,
+        name: &str,
+        now: Stamp,
+    ) -> Self {
         let ActiveAlert { incident, seq, check, group, .. } = known;
-        let about = open.identity.peer.clone().unwrap_or_else(|| format!("group {group}"));
+        let about = identity.peer.clone().unwrap_or_else(|| format!("group {group}"));
         let headline = format!("recovery not confirmed. Monitoring is down, so {check} expired for {about}");
         let id = format!("{incident}.{seq}.resolved");
         let headline = &printable(&headline);
@@ -217,12 +222,12 @@ impl Notification {
             timestamp: now.to_string(),
             summary: SummaryParts { system: name, headline, ..SummaryParts::default() }.line(),
             incident: ActiveAlert { state: State::Resolved, ..known.clone() },
-            quorum_incident: open.identity.quorum_incident.clone(),
-            system: open.system.clone(),
+            quorum_incident: identity.quorum_incident.clone(),
+            system: system.clone(),
         }));
         let notification =
-            Self::new(id, incident.clone(), State::Resolved, open.identity.clone(), check, document, now);
-        Self { seq: *seq, system: open.system.clone(), ..notification }.with_unique_id(now)
+            Self::new(id, incident.clone(), State::Resolved, identity.clone(), check, document, now);
+        Self { seq: *seq, system: system.clone(), ..notification }.with_unique_id(now)
     }
 
     /// Creates the `MetawatchQuiet` alert. `last` is when the last heartbeat arrived.

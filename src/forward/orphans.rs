@@ -6,9 +6,6 @@
 //! is healthy after an outage, we send their resolutions to PagerDuty and Alertmanager, which both ignore the
 //! resolution of an alert that isn't open.
 
-use std::collections::BTreeSet;
-
-use super::ALERTS_MAX;
 use super::alerts::Alerts;
 use super::notification::Notification;
 use super::resolutions::Coverage;
@@ -16,40 +13,6 @@ use super::systems::{SystemId, Systems};
 use crate::base::stamp::Stamp;
 use crate::message::incidents::SYSTEMS_MAX;
 use crate::message::{EventGroup, Heartbeat};
-
-/// Tracks pages that another forwarder may have left open, to resolve them once the system's groups are
-/// healthy.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Orphans {
-    /// Whether the system has had an outage since our start.
-    had_outage: bool,
-    /// Whether the last outage may have been a partition, and not just a crashed or stopped server.
-    pub(super) possible_partition: bool,
-    /// The groups for which we have already resolved other forwarders' pages since their last outage.
-    swept: BTreeSet<String>,
-    /// The resolutions that another forwarder may have missed.
-    resolutions: Vec<Notification>,
-}
-
-impl Orphans {
-    /// Records an outage of a meta group, or of the whole system if `group` is `None`, so that other
-    /// forwarders' pages are resolved after the recovery.
-    pub(super) fn record_outage(&mut self, group: Option<&str>) {
-        self.had_outage = true;
-        self.swept.retain(|swept| group.is_some_and(|group| group != swept));
-    }
-
-    /// Remembers the resolution of a page that another forwarder may have open. It is posted once the page's
-    /// meta group is healthy.
-    pub(super) fn record_resolution(&mut self, resolution: Notification) {
-        self.record_outage(resolution.identity.group.as_deref());
-        self.possible_partition = true;
-        self.resolutions.retain(|known| known.incident != resolution.incident);
-        if self.resolutions.len() < ALERTS_MAX {
-            self.resolutions.push(resolution);
-        }
-    }
-}
 
 /// Returns the resolutions of pages that other forwarders may have left open, in the groups that this heartbeat
 /// shows to be healthy again, and whether the outage may have been a partition. The heartbeat must have arrived

@@ -1,8 +1,7 @@
 //! The delivery state of a single receiver: its backlog, its retries and the handling of its responses.
 
 use super::accepted::AcceptedPosts;
-use super::alertmanager::PostedStates;
-use super::alerts::Alerts;
+use super::alertmanager::{AlertmanagerAlerts, PostedStates};
 use super::answer::{Answer, Meaning};
 use super::audience::{ReceiverAudience, Relevance};
 use super::identity::AlertIdentity;
@@ -208,7 +207,12 @@ impl Receiver {
     }
 
     /// When the next post can be sent; `None` while one is in flight.
-    pub(super) fn next_at(&self, alerts: &Alerts, systems: &Systems, now: Stamp) -> Option<Stamp> {
+    pub(super) fn next_at(
+        &self,
+        alerts: &AlertmanagerAlerts,
+        systems: &Systems,
+        now: Stamp,
+    ) -> Option<Stamp> {
         let due = match &self.backlog {
             _ if self.in_flight => None,
             ReceiverBacklog::States(posted) => posted.next_at(alerts, systems, now),
@@ -217,7 +221,7 @@ impl Receiver {
         self.retry_at.into_iter().chain([due?]).max_by_key(|at| at.steady_ns())
     }
 
-    pub(super) fn is_idle(&self, alerts: &Alerts, systems: &Systems, now: Stamp) -> bool {
+    pub(super) fn is_idle(&self, alerts: &AlertmanagerAlerts, systems: &Systems, now: Stamp) -> bool {
         match &self.backlog {
             _ if self.in_flight => false,
             ReceiverBacklog::States(posted) => {
@@ -231,7 +235,7 @@ impl Receiver {
     pub(super) fn poll_post(
         &mut self,
         receiver: usize,
-        alerts: &Alerts,
+        alerts: &AlertmanagerAlerts,
         systems: &Systems,
         now: Stamp,
     ) -> Option<Post> {

@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use super::RETRIGGER_INTERVAL;
-use super::blind::Blindness;
 use super::held::LATE_WAIT;
 use super::notification::Notification;
 use super::silence_cause::{ConnectionStatus, SilenceCause};
-use super::systems::{SystemState, Systems};
+use super::systems::Systems;
+use super::systems::state::{Blindness, Silence, SystemState};
 use crate::base::log::Line;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::{Stamp, parse_wall_ns};
@@ -21,30 +21,6 @@ use crate::message::incidents::{Incidents, Learned, Quiet};
 /// reconnect, the watchers may need this long to elect an active watcher, and shouldn't be reported as
 /// missing meanwhile.
 const REWORD_AFTER: Duration = Duration::from_secs(5);
-
-/// The open `MetawatchQuiet` alert of a system.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Silence {
-    /// When the last heartbeat arrived.
-    pub(super) since: Stamp,
-    /// Whether the alert was restored from the state file, rather than opened by this process.
-    pub(super) is_restored: bool,
-    /// The cause that the alert's summary currently gives.
-    pub(super) cause: SilenceCause,
-    /// When the alert was last sent or re-triggered.
-    pub(super) posted_at: Stamp,
-}
-
-impl Silence {
-    pub(super) fn restored(since: Stamp, now: Stamp) -> Self {
-        Self {
-            since,
-            is_restored: true,
-            cause: SilenceCause::NoHeartbeats(ConnectionStatus::Up),
-            posted_at: now,
-        }
-    }
-}
 
 /// Decides what `MetawatchQuiet` says and when it is sent. Its methods return the notifications to send.
 #[derive(Clone, Debug)]

@@ -1,21 +1,19 @@
 //! The forwarder's state for each monitored NATS system.
 
 pub(super) mod evidence;
+pub(super) mod state;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ALERTS_MAX;
-use super::blind::Blindness;
 use super::notification::{HeartbeatGap, system_name};
-use super::orphans::Orphans;
-use super::silence::Silence;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::base::system_id::looks_generated;
 use crate::message::Heartbeat;
 use crate::message::incidents::Incidents;
-use evidence::LastHeartbeat;
+use state::{Silence, SystemState};
 
 /// A system that has been silent for this long while another still sends heartbeats is considered renamed or
 /// removed.
@@ -23,36 +21,6 @@ const GONE_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
 /// The ID of a system; `None` for watchers that don't send one.
 pub(super) type SystemId = Option<String>;
-
-#[derive(Clone, Debug, Default)]
-pub(super) struct SystemState {
-    /// The system's display name; `None` until a heartbeat has shown a meta group.
-    pub(super) name: Option<String>,
-    /// The timestamp of the last heartbeat, in milliseconds since 1970. It is part of the idempotency key of
-    /// `MetawatchQuiet`, so that all forwarders use the same key and a webhook pages only once.
-    pub(super) last_heartbeat_ms: Option<i64>,
-    /// The system's latest heartbeat, which must confirm a resolution before it is sent. `None` if no
-    /// heartbeat is expected, in which case resolutions are sent unchecked.
-    pub(super) evidence: Option<LastHeartbeat>,
-    /// Set while `MetawatchQuiet` is open for this system.
-    pub(super) silence: Option<Silence>,
-    pub(super) blindness: Option<Blindness>,
-    /// When the system's first heartbeat arrived; `None` if that was before our restart.
-    pub(super) first_heartbeat_at: Option<Stamp>,
-    /// Whether open alerts were restored for this system, but the system isn't known to have a running
-    /// watcher.
-    pub(super) is_unmonitored: bool,
-    /// Incidents that resolved before this time are not replayed from history. In nanoseconds since 1970,
-    /// by the watchers' clock.
-    pub(super) history_known_until: Option<i64>,
-    pub(super) orphans: Orphans,
-}
-
-impl SystemState {
-    pub(super) fn had_meta_group(&self) -> bool {
-        self.name.is_some()
-    }
-}
 
 /// What the forwarder has learned from the watchers' messages.
 #[derive(Clone, Debug)]
