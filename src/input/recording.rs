@@ -5,31 +5,7 @@
 //! pipeline as a live system. A file can also hold *bare replies*, which were saved without an enclosing
 //! epoch, for example from the `nats` CLI. The replies to each request then form one epoch.
 //!
-//! ```
-//! use metawatch::alert::AlertRules;
-//! use metawatch::event::Monitor;
-//! use metawatch::pipeline::Settings;
-//! use metawatch::recording::{Item, Player, items};
-//! use metawatch::rules::Rules;
-//!
-//! let monitor = Monitor { name: "example".into(), version: "1".into(), instance: "1".into() };
-//! let life = AlertRules::default();
-//! let settings = Settings { rules: Rules::default(), life, monitor, prefix: "metawatch".into() };
-//! let mut player = Player::new(settings, None, 0);
-//!
-//! // One epoch: the leader responds, and lists the other peer as offline.
-//! let text = br#"{"v":1,"epoch":1,"opened":"2026-01-01T00:00:00Z","elapsed_ms":5,"replies":[{"server":{"name":"s1",
-//!     "id":"N1","cluster":"c","ver":"2.12.0"},"data":{"meta_cluster":{"name":"c","leader":"s1","peer":"k2My6qdB",
-//!     "cluster_size":2,"replicas":[{"name":"s2","current":false,"offline":true,"active":9000000000,
-//!     "peer":"noC8kOtg"}]}}}]}"#;
-//! let mut reported = Vec::new();
-//! for item in items(text, 1) {
-//!     if let Ok(Item::Epoch(epoch)) = item {
-//!         reported.extend(player.play(&epoch).events);
-//!     }
-//! }
-//! assert!(reported.iter().any(|event| event.subject == "metawatch.alert.META_001.default.s2.firing"));
-//! ```
+//! `examples/offline.rs` plays a recording into a pipeline.
 
 pub(crate) mod items;
 mod player;

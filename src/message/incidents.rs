@@ -54,8 +54,8 @@ const SEQ_LEAD_MAX: u64 = 64;
 /// ```
 /// use std::time::Duration;
 ///
-/// use metawatch::event::Event;
-/// use metawatch::event::incidents::{Novelty, Incidents};
+/// use metawatch::event::incidents::{Incidents, Novelty};
+/// use metawatch::subscriber::Event;
 ///
 /// # fn main() -> Result<(), serde_json::Error> {
 /// # let payload = include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/events/v1/meta_001-firing-diagnosed.json"));
