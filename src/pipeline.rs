@@ -31,7 +31,7 @@ use crate::observe::gate_reports::LastGateReports;
 use crate::observe::inventory::Inventories;
 use crate::observe::view::{self, AlertedGroup, ClusterView, History, HistoryTimes, SavedHistory};
 use crate::publish::event::{self, EventContext, Outgoing};
-use crate::publish::replicated_state::ReplicatedState;
+use crate::publish::replicated_state::{ReplicatedState, Restored};
 use crate::publish::system::{KnownSystem, SystemId};
 pub(crate) use follow_up::FollowUp;
 use follow_up::FollowUps;
@@ -253,25 +253,29 @@ impl Pipeline {
 
     /// Replaces the alerts with those from a state file or from the active watcher. Returns the undelivered
     /// events, and how many entries were rejected as invalid.
-    pub(crate) fn adopt(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
-        self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
-        let invalid = self.learn_system(&state, true, now);
-        self.restore_losses(&state.alerts, now);
-        let restored = state.read(&self.settings.prefix, now);
-        self.history.remember(alerted_groups(&restored.alerts), now);
-        restored.alerts.iter().for_each(|alert| alert.restore_cluster(&mut self.history));
+    pub(crate) fn adopt(&mut self, state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
+        let restored = self.restore(state, true, now);
         self.alert_table.replace(restored.alerts);
         self.history
             .forget_resolved_groups(&self.alert_table.active().map(|it| &it.identity.group).collect());
-        (restored.waiting, self.count_rejected(restored.refused + invalid))
+        (restored.waiting, restored.refused)
     }
 
-    fn restore_losses(&mut self, alerts: &[SavedAlert], now: Stamp) {
-        for alert in alerts {
+    /// Takes everything from a replicated state except its alerts and undelivered events, which it returns.
+    fn restore(&mut self, mut state: ReplicatedState, replaces_system: bool, now: Stamp) -> Restored {
+        self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
+        let invalid = self.learn_system(&state, replaces_system, now);
+        for alert in &state.alerts {
             alert.restore_loss(&mut self.history.stores, now);
             let (group, losses) = alert.losses();
             self.keeper.inherit_losses(group, losses);
         }
+        let mut restored = state.read(&self.settings.prefix, now);
+        self.history.remember(alerted_groups(&restored.alerts), now);
+        restored.alerts.iter().for_each(|alert| alert.restore_cluster(&mut self.history));
+        restored.refused += invalid;
+        self.rejected_entries = self.rejected_entries.saturating_add(restored.refused as u64);
+        restored
     }
 
     /// Records the system IDs from a replicated state, and returns how many are invalid. If `replaces` is
@@ -296,13 +300,7 @@ impl Pipeline {
     /// another one.
     pub(crate) fn merge(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
         state.alerts.append(&mut self.unknown_alerts);
-        self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
-        let is_unnamed = self.system.id().is_none();
-        let invalid = self.learn_system(&state, is_unnamed, now);
-        self.restore_losses(&state.alerts, now);
-        let mut restored = state.read(&self.settings.prefix, now);
-        self.history.remember(alerted_groups(&restored.alerts), now);
-        restored.alerts.iter().for_each(|alert| alert.restore_cluster(&mut self.history));
+        let mut restored = self.restore(state, self.system.id().is_none(), now);
         let reported = self.alert_table.sequences();
         self.alert_table.merge(restored.alerts);
         let part_of_others = self.alert_table.merged_incidents();
@@ -311,12 +309,7 @@ impl Pipeline {
             let is_new = reported.get(incident).is_none_or(|reported| *reported < waiting.event.seq);
             is_new && !part_of_others.contains(incident)
         });
-        (restored.waiting, self.count_rejected(restored.refused + invalid))
-    }
-
-    fn count_rejected(&mut self, entries: usize) -> usize {
-        self.rejected_entries = self.rejected_entries.saturating_add(entries as u64);
-        entries
+        (restored.waiting, restored.refused)
     }
 
     /// Returns how many entries of saved and replicated states were rejected as invalid.
@@ -326,14 +319,12 @@ impl Pipeline {
 
     /// Records the alerts of a running watcher. Call it before [`Self::plan`], so that the next poll also
     /// expects replies from the peers that these alerts name.
-    #[cfg(any(feature = "shell", test))]
     pub(crate) fn record_watcher_alerts(&mut self, alerts: Vec<OpenAlert>) {
         crate::decide::watcher_explanations::add_missing_peers(&alerts, &mut self.history);
         self.watcher_alerts = alerts;
     }
 
     /// Adopts a running watcher's system name and its grace period for planned stops.
-    #[cfg(feature = "shell")]
     pub(crate) fn follow_watcher(&mut self, system: Option<&str>, grace: Option<Duration>, now: Stamp) {
         self.planned_grace = grace;
         if let Some(id) = system {
@@ -351,7 +342,6 @@ impl Pipeline {
     }
 
     /// Makes the next epoch request the routes of all servers, if possible. Returns whether it will.
-    #[cfg(feature = "shell")]
     pub(crate) fn check_routes_next(&mut self) -> bool {
         check::ROUTE_MISSING.is_chosen(&self.settings.rules) && self.history.check_routes_next()
     }

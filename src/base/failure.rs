@@ -1,14 +1,13 @@
 //! User-facing errors, each with a hint about how to fix it.
 
-use std::fmt;
-
 use crate::base::rejection::Rejection;
 
 /// Why a command failed.
 ///
 /// `Display` gives a lowercase fragment to follow `error: `; [`hint`](Self::hint) says what to do next.
 /// Neither ever contains a secret.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub(crate) struct Failure {
     kind: FailureKind,
     message: String,
@@ -63,14 +62,6 @@ impl Failure {
         &self.hint
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Failure {}
 
 impl From<serde_json::Error> for Failure {
     fn from(error: serde_json::Error) -> Self {

@@ -27,9 +27,7 @@ use servers::{PeerCoverage, PolledServers, ReceivedReplies};
 pub(crate) use conflict::Conflict;
 pub(crate) use data::{Counts, Ended, EpochData, Late, Respondent};
 pub(crate) use key::ServerKey;
-#[cfg(feature = "shell")]
-pub(crate) use plan::REPLY_WINDOW;
-pub(crate) use plan::{Expected, Plan};
+pub(crate) use plan::{Expected, Plan, REPLY_WINDOW};
 
 /// An epoch ends when it has more replies than this.
 pub(crate) const REPLIES_MAX: usize = 65_536;

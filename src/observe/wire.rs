@@ -289,36 +289,24 @@ pub(crate) enum RejectReason {
 
 /// Decodes one reply to `JSZ`.
 pub(crate) fn decode_jsz(payload: &[u8]) -> Result<Reply, Reject> {
-    match strict::<json::JszReply<'_>>(payload)? {
-        Ok(json) => jsz(json, Flaws::default()),
-        Err(error) => lenient::Text::of(payload).jsz(&error),
-    }
-}
-
-fn jsz(json: json::JszReply<'_>, flaws: Flaws) -> Result<Reply, Reject> {
-    let server = json.server.0.into_server()?;
-    match (json.error, json.data) {
-        (Some(Object(error)), _) => Err(error.into_reject(server)),
-        (None, Some(Object(data))) => data.into_reply(server, flaws),
-        (None, None) => Err(malformed("the reply holds neither data nor an error", Some(server))),
-    }
+    let json::JszReply { server, data, error } = match strict(payload)? {
+        Ok(json) => json,
+        Err(error) => return lenient::Text::of(payload).jsz(&error),
+    };
+    let server = server.0.unless_failed(error)?;
+    let Some(Object(data)) = data else { return Err(empty("data", server)) };
+    data.into_reply(server, Flaws::default())
 }
 
 /// Decodes one reply to `STATSZ`.
 pub(crate) fn decode_statsz(payload: &[u8]) -> Result<Statsz, Reject> {
-    match strict::<json::StatszReply<'_>>(payload)? {
-        Ok(json) => statsz_of(json, Flaws::default()),
-        Err(error) => lenient::Text::of(payload).statsz(&error),
-    }
-}
-
-fn statsz_of(json: json::StatszReply<'_>, flaws: Flaws) -> Result<Statsz, Reject> {
-    let server = json.server.0.into_server()?;
-    match (json.error, json.statsz) {
-        (Some(Object(error)), _) => Err(error.into_reject(server)),
-        (None, Some(Object(statsz))) => Ok(statsz.into_statsz(server, flaws)),
-        (None, None) => Err(malformed("the reply holds neither statsz nor an error", Some(server))),
-    }
+    let json::StatszReply { server, statsz, error } = match strict(payload)? {
+        Ok(json) => json,
+        Err(error) => return lenient::Text::of(payload).statsz(&error),
+    };
+    let server = server.0.unless_failed(error)?;
+    let Some(Object(statsz)) = statsz else { return Err(empty("statsz", server)) };
+    Ok(statsz.into_statsz(server, Flaws::default()))
 }
 
 /// Decodes the event that a server sends on `$SYS.SERVER.<id>.SHUTDOWN` or `….LAMEDUCK`; `None` for other
@@ -339,16 +327,25 @@ pub(crate) fn decode_event(subject: &str, payload: &[u8]) -> Option<Result<Annou
 
 /// Decodes well-formed JSON as fast as possible. If that fails, the inner error is passed on to [`lenient`].
 fn strict<'a, T: Deserialize<'a>>(payload: &'a [u8]) -> Result<serde_json::Result<T>, Reject> {
-    if payload.len() > REPLY_BYTES_MAX {
-        let detail = format!("{} bytes, the limit is {REPLY_BYTES_MAX}", payload.len());
-        let server = lenient::Text::of(&payload[..ENVELOPE_BYTES_MAX]).sender().map(Box::new);
-        return Err(Reject { reason: RejectReason::TooLarge, detail, server });
-    }
+    let payload = within_limit(payload)?;
     // Validating UTF-8 once for the whole payload is faster than validating each string.
     Ok(match std::str::from_utf8(payload) {
         Ok(text) => serde_json::from_str(text),
         Err(_) => serde_json::from_slice(payload),
     })
+}
+
+fn within_limit(payload: &[u8]) -> Result<&[u8], Reject> {
+    if payload.len() <= REPLY_BYTES_MAX {
+        return Ok(payload);
+    }
+    let detail = format!("{} bytes, the limit is {REPLY_BYTES_MAX}", payload.len());
+    let server = lenient::Text::of(&payload[..ENVELOPE_BYTES_MAX]).sender().map(Box::new);
+    Err(Reject { reason: RejectReason::TooLarge, detail, server })
+}
+
+fn empty(field: &str, server: Server) -> Reject {
+    malformed(&format!("the reply holds neither {field} nor an error"), Some(server))
 }
 
 fn malformed(detail: &str, server: Option<Server>) -> Reject {

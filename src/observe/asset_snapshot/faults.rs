@@ -6,14 +6,14 @@
 //! `RAFTZ` shows both.
 
 use std::collections::BTreeMap;
-use std::io::{BufReader, Read};
+use std::io::Read;
 use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{AssetKey, AssetSnapshot};
-use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
+use super::{ApiReply, AssetKey, AssetSnapshot};
+use crate::base::name::{Name, PeerId, printable, shortened};
 use crate::observe::wire::health::{META_WRITE_ERROR, describe_errno};
 
 /// The size limit for a decompressed `HEALTHZ` reply, which is enough for some 80,000 errors.
@@ -78,17 +78,6 @@ pub(crate) struct FaultReports {
 }
 
 #[derive(Deserialize)]
-struct Reply {
-    server: Server,
-    data: Option<Status>,
-}
-
-#[derive(Deserialize)]
-struct Server {
-    id: Name,
-}
-
-#[derive(Deserialize)]
 struct Status {
     status: Name,
     #[serde(default)]
@@ -109,17 +98,12 @@ impl HealthCheck {
     /// Decodes a `HEALTHZ` reply from the server with the ID `run`. Fails if the reply has no information
     /// about the replicas.
     pub(crate) fn read(json: impl Read, run: &Name) -> Result<Self, String> {
-        let mut limited = json.take(BYTES_MAX);
-        let reply: Reply =
-            serde_json::from_reader(BufReader::new(&mut limited)).map_err(|error| match limited.limit() {
-                0 => format!("its reply is larger than {} MiB", BYTES_MAX >> 20),
-                _ => format!("its reply cannot be read ({})", parser_error(error)),
-            })?;
-        if reply.server.id != *run {
+        let reply = ApiReply::<Status>::read_at_most(BYTES_MAX, json)?;
+        if !reply.is_from(run) {
             return Err("another server responded".to_owned());
         }
         let is_explained = |data: &Status| data.status.as_str() == "ok" || !data.errors.is_empty();
-        let data = reply.data.filter(is_explained).ok_or("it returned an error")?;
+        let data = reply.into_data().ok().filter(is_explained).ok_or("it returned an error")?;
         let mut check = Self::default();
         // A 404 means that the requested account or stream is not currently assigned to this server.
         if data.status_code == 404 {

@@ -236,9 +236,13 @@ struct Gateway {
 impl<D: DeserializeOwned> ApiReply<D> {
     /// Decodes a reply while it is read, so that its text is never in memory as a whole.
     pub(crate) fn read(json: impl Read) -> Result<Self, String> {
-        let mut limited = json.take(BYTES_MAX);
+        Self::read_at_most(BYTES_MAX, json)
+    }
+
+    pub(super) fn read_at_most(bytes: u64, json: impl Read) -> Result<Self, String> {
+        let mut limited = json.take(bytes);
         serde_json::from_reader(BufReader::new(&mut limited)).map_err(|error| match limited.limit() {
-            0 => format!("its reply is larger than {} MiB", BYTES_MAX >> 20),
+            0 => format!("its reply is larger than {} MiB", bytes >> 20),
             _ => format!("its reply cannot be read ({})", parser_error(error)),
         })
     }

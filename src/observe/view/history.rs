@@ -428,9 +428,7 @@ impl History {
         let of_a_group = |key: &ServerKey| {
             self.group_of.get(&key.domain).is_some_and(|group_of| group_of.contains_key(&key.peer))
         };
-        self.servers.retain(|key, server| {
-            (now.since(server.last_heard) <= OUTSIDER_EXPECTED && !server.stopped) || of_a_group(key)
-        });
+        self.servers.retain(|key, server| plan::is_expected(server, now) || of_a_group(key));
         let old = |group: &GroupHistory| {
             let limit = if group.first_heard.is_some() { GROUP_TTL } else { ALERTED_GROUP_TTL };
             group.last_heard.is_none_or(|heard| now.since(heard) > limit)

@@ -166,7 +166,7 @@ impl PeerEvidence<'_> {
             }
         }
         if self.server.is_none()
-            && trackers.routes.cluster().is_none()
+            && trackers.routes.cluster.is_none()
             && let Some(cluster) = self.reply_index.cluster_with_a_route_to(id, &group.domain)
         {
             trackers.routes.on_route_from(cluster);
@@ -226,7 +226,7 @@ impl PeerEvidence<'_> {
         // Ignore a server from another cluster that has never been in a meta group, because it may only share
         // the peer's name.
         let known = self.server.filter(|own| own.member || ours.contains(&own.cluster) || ours.is_empty());
-        known.map(|own| &own.cluster).or_else(|| trackers.routes.cluster()).cloned().unwrap_or_default()
+        known.map(|own| &own.cluster).or(trackers.routes.cluster.as_ref()).cloned().unwrap_or_default()
     }
 
     /// Whether the server has restarted since it last responded as a peer of the meta group.

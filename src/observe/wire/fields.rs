@@ -7,6 +7,7 @@
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::shapes::Bounded;
@@ -110,6 +111,11 @@ impl<'a> Fields<'a> {
             flaws.add(format_args!("{}{name} is not a boolean", self.path));
         }
         flag
+    }
+
+    /// Returns a value of any type.
+    pub(super) fn value(&self, name: &str, flaws: &mut Flaws) -> Option<Value> {
+        self.last(name, "JSON", flaws, |text| serde_json::from_str(text).ok())
     }
 
     pub(super) fn object(&self, name: &str, flaws: &mut Flaws) -> Option<Self> {

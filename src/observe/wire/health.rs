@@ -4,19 +4,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::fields::{Fields, Flaws};
-use super::lenient::{Envelope, Text};
-use super::shapes::Object;
-use super::{Reject, Server, bounded, json, malformed, strict};
+use super::lenient::Text;
+use super::{Reject, Server, bounded, empty, malformed, within_limit};
+use crate::base::duration::parse_duration;
 use crate::base::name::{Name, PeerId};
 
 /// The name of the meta group among the Raft groups.
 const META_GROUP: &str = "_meta_";
 /// The prefix of a meta log write error in `HEALTHZ` (nats-server 2.14 and later, `server/monitor.go`).
 pub(crate) const META_WRITE_ERROR: &str = "JetStream meta layer write error: ";
+const NO_SERVER: &str = "the reply names no server";
 /// A contact longer ago than this counts as none: servers send "never" as the time since the year 1.
 const LAST_SEEN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
@@ -80,174 +80,63 @@ pub(crate) struct RaftPeer {
 
 /// Decodes one reply to `HEALTHZ`.
 pub(crate) fn decode_healthz(payload: &[u8]) -> Result<Health, Reject> {
-    let (server, data) = match strict::<ReplyJson<'_, Object<HealthData>>>(payload)? {
-        Ok(json) => json.open()?,
-        Err(error) => lenient_health(Text::of(payload).open(&error)?)?,
-    };
-    let Some(Object(data)) = data else {
-        return Err(malformed("the reply holds neither data nor an error", Some(server)));
-    };
-    let healthy = data.status == "ok";
-    let text = if data.error.is_empty() { data.status } else { data.error };
+    let text = Text::of(within_limit(payload)?);
+    let (server, fields, mut flaws) = text.open(&NO_SERVER)?;
+    let Some(data) = fields.object("data", &mut flaws) else { return Err(empty("data", server)) };
+    let (status, error) = (data.text("status", &mut flaws), data.text("error", &mut flaws));
+    let healthy = status == "ok";
+    let text = if error.is_empty() { status } else { error };
     if text.is_empty() {
         return Err(malformed("the reply has no status", Some(server)));
     }
     Ok(Health { server, error: (!healthy).then(|| bounded(&text)) })
 }
 
-/// Decodes one reply to `RAFTZ`; `None` from a server that is in no meta group.
+/// Decodes one reply to `RAFTZ`; `None` from a server that is in no meta group. Fails if the meta group is absent and
+/// part of the reply is unreadable, because the group may be in that part.
 pub(crate) fn decode_raftz(payload: &[u8]) -> Result<Option<Raft>, Reject> {
-    let (server, group) =
-        match strict::<ReplyJson<'_, BTreeMap<String, BTreeMap<String, Object<RaftData>>>>>(payload)? {
-            Ok(json) => {
-                let (server, accounts) = json.open()?;
-                let mut accounts = accounts.unwrap_or_default().into_values();
-                (server, accounts.find_map(|mut groups| groups.remove(META_GROUP)))
-            }
-            Err(error) => lenient_raft(Text::of(payload).open(&error)?)?,
-        };
-    Ok(group.map(|Object(group)| group.into_raft(server)))
-}
-
-fn lenient_health(envelope: Envelope<'_>) -> Result<(Server, Option<Object<HealthData>>), Reject> {
-    let Envelope { server, error, fields, mut flaws } = envelope;
-    let data = fields.object("data", &mut flaws).map(|data| {
-        Object(HealthData { status: data.text("status", &mut flaws), error: data.text("error", &mut flaws) })
-    });
-    ReplyJson { server: Object(server), data, error }.open()
-}
-
-/// Decodes a malformed `RAFTZ` reply. Fails if the meta group is absent and part of the reply is unreadable,
-/// because the group may be in that part.
-fn lenient_raft(envelope: Envelope<'_>) -> Result<(Server, Option<Object<RaftData>>), Reject> {
-    let Envelope { server, error, fields, mut flaws } = envelope;
+    let text = Text::of(within_limit(payload)?);
+    let (server, fields, mut flaws) = text.open(&NO_SERVER)?;
     let data = fields.object("data", &mut flaws);
     let (accounts, others) = data.as_ref().map(Fields::objects).unwrap_or_default();
-    let group = accounts.iter().find_map(|(_, groups)| groups.object(META_GROUP, &mut flaws));
-    let lost = others > 0
+    let is_partial = others > 0
         || (data.is_none() && fields.has("data"))
         || accounts.iter().any(|(_, groups)| groups.has(META_GROUP));
-    let group = group.map(|group| Object(raft_data(&group, &mut flaws)));
-    let (server, group) = ReplyJson { server: Object(server), data: group, error }.open()?;
-    if group.is_none() && lost {
-        return Err(malformed("the meta group cannot be read", Some(server)));
+    match accounts.iter().find_map(|(_, groups)| groups.object(META_GROUP, &mut flaws)) {
+        Some(group) => Ok(Some(raft(server, &group, &mut flaws))),
+        None if is_partial => Err(malformed("the meta group cannot be read", Some(server))),
+        None => Ok(None),
     }
-    Ok((server, group))
 }
 
-fn raft_data(group: &Fields<'_>, flaws: &mut Flaws) -> RaftData {
-    let (peers, others) = match group.object("peers", flaws) {
-        Some(peers) => {
-            let (peers, others) = peers.objects();
-            let read = |(id, peer): &(&str, Fields<'_>)| {
-                let data =
-                    PeerData { name: peer.text("name", flaws), last_seen: peer.text("last_seen", flaws) };
-                ((*id).to_owned(), Object(data))
-            };
-            (Some(peers.iter().map(read).collect()), others)
-        }
-        None => (None, usize::from(group.has("peers"))),
+fn raft(server: Server, group: &Fields<'_>, flaws: &mut Flaws) -> Raft {
+    let sent = group.object("peers", flaws);
+    let (sent, others) = sent.as_ref().map_or((Vec::new(), group.has("peers").into()), Fields::objects);
+    let peer = |(id, peer): &(&str, Fields<'_>)| {
+        let name = Some(Name::new(&peer.text("name", flaws))).filter(|name| !name.is_empty());
+        Some((PeerId::parse(id)?, RaftPeer { name, last_seen: last_seen(&peer.text("last_seen", flaws)) }))
     };
-    RaftData {
-        state: group.text("state", flaws),
-        leader: group.text("leader", flaws),
+    let peers: BTreeMap<PeerId, RaftPeer> = sent.iter().filter_map(peer).collect();
+    let wal_error = group.has("wal_error").then(|| group.value("wal_error", flaws).unwrap_or_default());
+    Raft {
+        server,
+        role: match group.text("state", flaws).as_str() {
+            "LEADER" => Role::Leader,
+            "FOLLOWER" => Role::Follower,
+            "CANDIDATE" => Role::Candidate,
+            _ => Role::Other,
+        },
+        // Ignore a corrupt peer ID, because it cannot belong to a real leader.
+        leader: PeerId::parse(&group.text("leader", flaws)).filter(PeerId::is_valid),
         term: group.count("term", flaws),
-        pindex: group.count("pindex", flaws),
+        has_empty_log: group.count("pindex", flaws) == Some(0),
+        // The first versions with `RAFTZ` don't send this. Assume true, because false would be evidence of a fault.
         ever_had_leader: !group.has("ever_had_leader")
-            || group.flag("ever_had_leader", false, flaws).unwrap_or_else(yes),
+            || group.flag("ever_had_leader", false, flaws).unwrap_or(true),
         observer: group.flag("observer", false, flaws).unwrap_or_default(),
-        wal_error: group.has("wal_error").then(|| Value::String(group.text("wal_error", flaws))),
+        wal_error: wal_error.map(|error| bounded(&describe_error(&error))),
+        unreadable_peers: u32::try_from(sent.len() + others - peers.len()).unwrap_or(u32::MAX),
         peers,
-        unread: others,
-    }
-}
-
-#[derive(Deserialize)]
-struct ReplyJson<'a, T> {
-    #[serde(borrow)]
-    server: Object<json::Server<'a>>,
-    data: Option<T>,
-    #[serde(borrow)]
-    error: Option<Object<json::ApiError<'a>>>,
-}
-
-impl<T> ReplyJson<'_, T> {
-    fn open(self) -> Result<(Server, Option<T>), Reject> {
-        let server = self.server.0.into_server()?;
-        match self.error {
-            Some(Object(error)) => Err(error.into_reject(server)),
-            None => Ok((server, self.data)),
-        }
-    }
-}
-
-#[derive(Deserialize)]
-struct HealthData {
-    status: String,
-    #[serde(default)]
-    error: String,
-}
-
-#[derive(Deserialize)]
-struct RaftData {
-    #[serde(default)]
-    state: String,
-    #[serde(default)]
-    leader: String,
-    term: Option<u64>,
-    pindex: Option<u64>,
-    // Absent in the first versions with `RAFTZ`. Defaults to true, because false would be evidence of a
-    // fault.
-    #[serde(default = "yes")]
-    ever_had_leader: bool,
-    #[serde(default)]
-    observer: bool,
-    wal_error: Option<Value>,
-    peers: Option<BTreeMap<String, Object<PeerData>>>,
-    /// How many peers were unreadable, and so are not in `peers`.
-    #[serde(skip)]
-    unread: usize,
-}
-
-#[derive(Deserialize)]
-struct PeerData {
-    #[serde(default)]
-    name: String,
-    #[serde(default)]
-    last_seen: String,
-}
-
-fn yes() -> bool {
-    true
-}
-
-impl RaftData {
-    fn into_raft(self, server: Server) -> Raft {
-        let sent = self.peers.unwrap_or_default();
-        let all = sent.len() + self.unread;
-        let peer = |(id, Object(peer)): (String, Object<PeerData>)| {
-            let name = (!peer.name.is_empty()).then(|| Name::new(&peer.name));
-            Some((PeerId::parse(&id)?, RaftPeer { name, last_seen: last_seen(&peer.last_seen) }))
-        };
-        let peers: BTreeMap<PeerId, RaftPeer> = sent.into_iter().filter_map(peer).collect();
-        Raft {
-            server,
-            role: match self.state.as_str() {
-                "LEADER" => Role::Leader,
-                "FOLLOWER" => Role::Follower,
-                "CANDIDATE" => Role::Candidate,
-                _ => Role::Other,
-            },
-            // Ignore a corrupt peer ID, because it cannot belong to a real leader.
-            leader: PeerId::parse(&self.leader).filter(PeerId::is_valid),
-            term: self.term,
-            has_empty_log: self.pindex == Some(0),
-            ever_had_leader: self.ever_had_leader,
-            observer: self.observer,
-            wal_error: self.wal_error.map(|error| bounded(&describe_error(&error))),
-            unreadable_peers: u32::try_from(all - peers.len()).unwrap_or(u32::MAX),
-            peers,
-        }
     }
 }
 
@@ -277,26 +166,7 @@ pub(crate) fn describe_errno(error: &Value) -> Option<String> {
 /// Parses a duration in the format of Go, such as `1m2.5s`; `None` for anything else and for values that mean
 /// never.
 fn last_seen(text: &str) -> Option<Duration> {
-    const UNITS: [(&str, f64); 7] = [
-        // The first unit that matches is used, so `ms` comes before `m`, and so on.
-        ("ns", 1e-9),
-        ("µs", 1e-6),
-        ("us", 1e-6),
-        ("ms", 1e-3),
-        ("h", 3_600.0),
-        ("m", 60.0),
-        ("s", 1.0),
-    ];
-    let (mut rest, mut seconds) = (text, 0.0);
-    while !rest.is_empty() {
-        let digits = rest.find(|character: char| !character.is_ascii_digit() && character != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        let (unit, factor) = UNITS.iter().find(|(unit, _)| rest[digits..].starts_with(unit))?;
-        seconds += number * factor;
-        rest = &rest[digits + unit.len()..];
-    }
-    let duration = Duration::try_from_secs_f64(seconds).ok()?;
-    (!text.is_empty() && duration <= LAST_SEEN_MAX).then_some(duration)
+    parse_duration(text).ok().filter(|duration| *duration <= LAST_SEEN_MAX)
 }
 
 #[cfg(test)]

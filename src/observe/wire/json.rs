@@ -58,6 +58,14 @@ pub(super) struct Server<'a> {
 }
 
 impl Server<'_> {
+    /// Returns the sender of a reply, or rejects the reply if it contains an error.
+    pub(super) fn unless_failed(self, error: Option<Object<ApiError<'_>>>) -> Result<super::Server, Reject> {
+        let server = self.into_server()?;
+        let Some(Object(ApiError { code, description })) = error else { return Ok(server) };
+        let detail = bounded(&format!("error {code}: {description}"));
+        Err(Reject { reason: RejectReason::ServerError, detail, server: Some(Box::new(server)) })
+    }
+
     pub(super) fn into_server(self) -> Result<super::Server, Reject> {
         if self.name.is_empty() {
             return Err(malformed("the server gives no name", None));
@@ -81,13 +89,6 @@ pub(super) struct ApiError<'a> {
     pub(super) code: i64,
     #[serde(borrow, default)]
     pub(super) description: Cow<'a, str>,
-}
-
-impl ApiError<'_> {
-    pub(super) fn into_reject(self, server: super::Server) -> Reject {
-        let detail = bounded(&format!("error {}: {}", self.code, self.description));
-        Reject { reason: RejectReason::ServerError, detail, server: Some(Box::new(server)) }
-    }
 }
 
 /// An absent boolean defaults to false. `None` is reserved for a value of the wrong type.

@@ -1,26 +1,17 @@
-//! Reads payloads that are not quite what a server sends, field by field. This is slow and only used if
-//! [`super::strict`] fails, because there a single wrong type loses the whole payload.
+//! Reads payloads field by field, so that a single wrong type doesn't lose the whole payload. This is slow, so the
+//! replies to polls are only read this way if [`super::strict`] fails.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 
 use super::fields::{Fields, Flaws};
-use super::json::{
-    ApiError, Config, JszData, JszReply, MetaCluster, Replica, Server, Snapshot, StatszReply, Time,
-};
+use super::json::{ApiError, Config, JszData, MetaCluster, Replica, Server, Snapshot, Time};
 use super::shapes::{Amount, Object};
 use super::statsz::StatszData;
-use super::{Reject, Reply, Statsz, malformed};
+use super::{Reject, Reply, Statsz, empty, malformed};
 
 /// A payload as text. Bytes that are not valid UTF-8 are replaced, as nats-server does in what it sends.
 pub(super) struct Text<'a>(Cow<'a, str>);
-
-/// A partly decoded reply: its sender, its API error if any, and its still unparsed top-level fields.
-pub(super) struct Envelope<'a> {
-    pub(super) server: Server<'static>,
-    pub(super) error: Option<Object<ApiError<'static>>>,
-    pub(super) fields: Fields<'a>,
-    pub(super) flaws: Flaws,
-}
 
 impl<'a> Text<'a> {
     pub(super) fn of(payload: &'a [u8]) -> Self {
@@ -33,9 +24,9 @@ impl<'a> Text<'a> {
         server(&fields, &mut Flaws::default())?.into_server().ok()
     }
 
-    /// Splits a payload into its parts. `error` is the strict decoder's error, which is returned if the
-    /// payload names no server.
-    pub(super) fn open(&self, error: &serde_json::Error) -> Result<Envelope<'_>, Reject> {
+    /// Returns the sender of a reply, its still unparsed top-level fields and the flaws so far. Rejects a reply with
+    /// an API error, and gives `error` as the reason if it names no server.
+    pub(super) fn open(&self, error: &dyn Display) -> Result<(super::Server, Fields<'_>, Flaws), Reject> {
         let mut flaws = Flaws::default();
         if matches!(self.0, Cow::Owned(_)) {
             flaws.add(format_args!("the reply has bytes that are not UTF-8 text"));
@@ -51,22 +42,20 @@ impl<'a> Text<'a> {
             let code = error.number("code", &mut flaws).unwrap_or_default();
             Object(ApiError { code, description: error.text("description", &mut flaws).into() })
         });
-        Ok(Envelope { server, error, fields, flaws })
+        Ok((server.unless_failed(error)?, fields, flaws))
     }
 
     pub(super) fn jsz(&self, error: &serde_json::Error) -> Result<Reply, Reject> {
-        let Envelope { server, error, fields, mut flaws } = self.open(error)?;
-        let Some(data) = fields.object("data", &mut flaws) else {
-            if error.is_none() && fields.has("data") {
-                return Err(malformed("`data` is not an object", Some(server.into_server()?)));
-            }
-            let reply = JszReply { server: Object(server), data: None, error };
-            return super::jsz(reply, flaws);
+        let (server, fields, mut flaws) = self.open(error)?;
+        let data = match fields.object("data", &mut flaws) {
+            Some(data) => data,
+            None if fields.has("data") => return Err(malformed("`data` is not an object", Some(server))),
+            None => return Err(empty("data", server)),
         };
         let disabled = data.flag("disabled", true, &mut flaws);
         let meta_cluster = data.object("meta_cluster", &mut flaws);
-        if meta_cluster.is_none() && data.has("meta_cluster") && disabled != Some(true) && error.is_none() {
-            return Err(malformed("`meta_cluster` is not an object", Some(server.into_server()?)));
+        if meta_cluster.is_none() && data.has("meta_cluster") && disabled != Some(true) {
+            return Err(malformed("`meta_cluster` is not an object", Some(server)));
         }
         let config =
             data.object("config", &mut flaws).map(|config| Object(self::config(&config, &mut flaws)));
@@ -82,14 +71,13 @@ impl<'a> Text<'a> {
             config,
             meta_cluster: meta_cluster.map(|meta| Object(self::meta_cluster(&meta, &mut flaws))),
         };
-        super::jsz(JszReply { server: Object(server), data: Some(Object(data)), error }, flaws)
+        data.into_reply(server, flaws)
     }
 
     pub(super) fn statsz(&self, error: &serde_json::Error) -> Result<Statsz, Reject> {
-        let Envelope { server, error, fields, mut flaws } = self.open(error)?;
-        let statsz = fields.object("statsz", &mut flaws);
-        let statsz = statsz.map(|statsz| Object(StatszData::lenient(&statsz, &mut flaws)));
-        super::statsz_of(StatszReply { server: Object(server), statsz, error }, flaws)
+        let (server, fields, mut flaws) = self.open(error)?;
+        let Some(statsz) = fields.object("statsz", &mut flaws) else { return Err(empty("statsz", server)) };
+        Ok(StatszData::lenient(&statsz, &mut flaws).into_statsz(server, flaws))
     }
 
     /// Decodes a payload with the server's fields at the top level, as in shutdown and lame duck events.

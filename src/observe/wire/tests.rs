@@ -429,8 +429,8 @@ fn strict_and_lenient_decoder_read_same_fields() {
             _ => continue,
         };
         let text = format!("{head}{value}");
-        let json = serde_json::from_str(&text).expect("the strict decoder accepts it");
-        assert_eq!(lenient::Text::of(text.as_bytes()).jsz(&error), jsz(json, Flaws::default()), "{head}");
+        serde_json::from_str::<json::JszReply<'_>>(&text).expect("the strict decoder accepts it");
+        assert_eq!(lenient::Text::of(text.as_bytes()).jsz(&error), decode_jsz(text.as_bytes()), "{head}");
         compared += 1;
     }
     assert!(compared > 30, "{compared}");

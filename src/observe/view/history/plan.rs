@@ -78,7 +78,6 @@ impl History {
 
     /// Makes the next epoch ask all servers for their routes. Returns false instead if the system has fewer
     /// than 3 or more than [`MESH_MAX`] servers, or no meta group.
-    #[cfg(feature = "shell")]
     pub(crate) fn check_routes_next(&mut self) -> bool {
         self.route_check_wanted = (3..=MESH_MAX).contains(&self.servers.len()) && !self.groups.is_empty();
         self.route_check_wanted
@@ -167,7 +166,7 @@ impl History {
 type ReplyDelays = Vec<(usize, Duration)>;
 
 /// Whether a server should respond even if it is in no meta group: it responded recently and has not stopped.
-fn is_expected(server: &ServerHistory, now: Stamp) -> bool {
+pub(super) fn is_expected(server: &ServerHistory, now: Stamp) -> bool {
     now.since(server.last_heard) <= OUTSIDER_EXPECTED && !server.stopped
 }
 

@@ -96,19 +96,19 @@ impl History {
 
     /// Whether the routes to a silent peer stayed open for a while although it showed no activity.
     pub(crate) fn routes_went_stale(&self, group: &GroupView, peer: &PeerView) -> bool {
-        self.trackers_of(group, peer).is_some_and(|of| of.routes.went_stale())
+        self.trackers_of(group, peer).is_some_and(|of| of.routes.went_stale)
     }
 
     /// Whether a silent peer resumed activity in this epoch, for the first time since its routes went stale
     /// (open but idle).
     pub(crate) fn has_just_revived(&self, group: &GroupView, peer: &PeerView) -> bool {
-        let revived = self.trackers_of(group, peer).and_then(|of| of.routes.revived());
+        let revived = self.trackers_of(group, peer).and_then(|of| of.routes.revived);
         peer.symptoms.silence.is_some_and(|silence| revived == Some(silence.until))
     }
 
     /// Whether the routes to a silent peer were open for so long that they may have timed out.
     pub(crate) fn routes_outlived_pings(&self, group: &GroupView, peer: &PeerView) -> bool {
-        self.trackers_of(group, peer).is_some_and(|of| of.routes.outlived_pings())
+        self.trackers_of(group, peer).is_some_and(|of| of.routes.outlived_pings)
     }
 
     /// Whether a route to a silent peer has lasted for longer than it takes to reject one.
@@ -118,7 +118,7 @@ impl History {
 
     /// Whether a route to a silent peer closed although the server at its other end kept running.
     pub(crate) fn route_closed_at_survivor(&self, group: &GroupView, peer: &PeerView) -> bool {
-        self.trackers_of(group, peer).is_some_and(|of| of.routes.closed_at_survivor())
+        self.trackers_of(group, peer).is_some_and(|of| of.routes.closed_at_survivor)
     }
 
     /// Whether some responding peer was already running when the silent peers last responded. A server that

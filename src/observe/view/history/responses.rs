@@ -1,7 +1,6 @@
 //! Records the responses of an epoch: when each server last responded, with which server ID, and how quickly.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use super::{History, LATENESS_MAX, ServerHistory};
@@ -93,17 +92,6 @@ impl History {
         self.servers.append(&mut new_servers.into_iter().collect());
     }
 
-    fn heard(&mut self, server: &Server, closed: Stamp, delay: Duration, member: bool) {
-        let full = self.servers.len() >= REPLIES_MAX;
-        match self.servers.entry(ServerKey::of(server)) {
-            Entry::Occupied(entry) => entry.into_mut().receive(server, closed, delay, member),
-            Entry::Vacant(entry) if !full => {
-                entry.insert(Box::new(ServerHistory::of(server, closed, delay, member)));
-            }
-            Entry::Vacant(_) => {}
-        }
-    }
-
     /// Records late responses. A server that responds too late is alive and needs more time, so the next
     /// epochs wait for it.
     ///
@@ -122,8 +110,12 @@ impl History {
             entry.2 = entry.2.min(delay);
         }
         for (key, (server, heard, delay)) in latest {
+            let has_room = self.servers.len() < REPLIES_MAX;
             match self.servers.get_mut(&key) {
-                None => self.heard(server, heard, delay, false),
+                None if has_room => {
+                    self.servers.insert(key, Box::new(ServerHistory::of(server, heard, delay, false)));
+                }
+                None => {}
                 Some(server) => {
                     server.missed = 0;
                     // Count a peer's late response twice, so that the next epoch already waits for it.

@@ -38,23 +38,24 @@ pub(crate) struct RouteTracker {
     /// The first and the last of the consecutive epochs in which some server has listed a connection to the peer.
     held: Option<(Stamp, Stamp)>,
     /// Whether a server that has run since the peer last responded has lost its connection to it.
-    closed_at_survivor: bool,
+    pub(crate) closed_at_survivor: bool,
     were_held: bool,
     were_lost: bool,
     /// Whether connections stayed open to a peer that showed no activity. The other servers close those
-    /// themselves, when a write or their pings time out (measured: after 85 to 92 s with the default pings).
-    went_stale: bool,
+    /// themselves, when a write or their pings time out (measured: after 85 to 92 s with the default pings),
+    /// which is no evidence of a crash.
+    pub(crate) went_stale: bool,
     /// The first epoch in which the peer showed activity again after its connections went stale (open but
     /// idle).
-    revived: Option<Stamp>,
+    pub(crate) revived: Option<Stamp>,
     /// Whether the connections stayed open long enough for a ping timeout to explain their closing. Unlike
     /// `went_stale`, this covers a one-way partition, in which the peer keeps sending.
-    outlived_pings: bool,
+    pub(crate) outlived_pings: bool,
     flooded: bool,
     /// How many messages each server has received from the peer, by server ID.
     received: BTreeMap<Name, TrafficCounter>,
     /// The cluster of a peer that has never responded, inferred from the servers that have a route to it.
-    cluster: Option<Name>,
+    pub(crate) cluster: Option<Name>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -113,10 +114,6 @@ struct TrafficCounter {
 }
 
 impl RouteTracker {
-    pub(crate) fn cluster(&self) -> Option<&Name> {
-        self.cluster.as_ref()
-    }
-
     /// Whether the peer has exceeded [`FLOOD_MIN`] messages per second on a route since it stopped
     /// responding, and is still sending.
     pub(crate) fn is_flooding(&self) -> bool {
@@ -200,28 +197,10 @@ impl RouteTracker {
         self.our_side.is_lasting()
     }
 
-    /// Whether the connections stayed open without activity. If they close later, that may be a timeout, and
-    /// is no evidence of a crash.
-    pub(crate) fn went_stale(&self) -> bool {
-        self.went_stale
-    }
-
-    pub(crate) fn revived(&self) -> Option<Stamp> {
-        self.revived
-    }
-
     /// Whether a connection to the peer has lasted. A server lists even a route that it rejects, for as long as it
     /// takes to check a hashed password, which can be longer than a poll interval.
     pub(crate) fn are_established(&self) -> bool {
         self.held.is_some_and(|(first, last)| last.since(first) >= STANDSTILL_MIN)
-    }
-
-    pub(crate) fn closed_at_survivor(&self) -> bool {
-        self.closed_at_survivor
-    }
-
-    pub(crate) fn outlived_pings(&self) -> bool {
-        self.outlived_pings
     }
 
     /// Records how many messages the server `by` has received from the peer.
@@ -266,7 +245,7 @@ impl RouteTracker {
     }
 
     pub(super) fn save(&self, fields: &mut TrackerFields) {
-        fields.put("cluster_by_routes", self.cluster());
+        fields.put("cluster_by_routes", self.cluster.as_ref());
         fields.put("routes_stale", self.went_stale);
     }
 
