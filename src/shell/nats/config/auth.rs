@@ -2,10 +2,10 @@
 //! `METAWATCH_…` variables, `NATS_…` variables and the nats CLI context.
 
 use super::flags::{Layer, Setting, SettingSource};
-use super::secret::{self, ConfigValue, NSC_HINT, invalid};
+use super::secret::{self, NSC_HINT, invalid};
 use super::server::{self, UrlCredentials};
 use super::{Auth, EmbeddedCredentials, Layers, SecretSource};
-use crate::base::failure::{Failure, FailureKind};
+use crate::base::failure::Failure;
 
 /// The settings that each select an authentication method. If one source, such as a context, sets several,
 /// the first in this list wins.
@@ -33,21 +33,17 @@ impl Layers<'_> {
         embedded: &EmbeddedCredentials,
     ) -> Result<(Auth, Option<SecretSource>), Failure> {
         for (index, layer) in self.layers.iter().enumerate() {
-            let given: Vec<Setting> = AUTH_SETTINGS.into_iter().filter(|key| layer.has(*key)).collect();
+            let given: Vec<_> =
+                AUTH_SETTINGS.into_iter().filter_map(|key| Some((key, layer.get(key)?))).collect();
             // Contexts and `NATS_…` variables are shared with the nats CLI, which allows several methods and
             // picks one by precedence. In our own flags and variables, several methods are a mistake.
             let is_ours = matches!(layer.source, SettingSource::Flags | SettingSource::OwnVariables);
             match (given.as_slice(), embedded) {
-                ([first, second, ..], _) if is_ours && *second != Setting::Token => {
-                    let names = (layer.name_of(*first), layer.name_of(*second));
-                    let message = format!("both {} and {} are set", names.0, names.1);
-                    return Err(Failure::new(
-                        FailureKind::Config,
-                        message,
-                        "use only one authentication method",
-                    ));
+                ([(_, first), (key, second), ..], _) if is_ours && *key != Setting::Token => {
+                    let both = format!("both {} and {}", first.name, second.name);
+                    return Err(invalid(&both, "are set", "use only one authentication method"));
                 }
-                ([key, ..], _) => {
+                ([(key, _), ..], _) => {
                     let auth = self.credentials(*key, layer)?;
                     let token = self.token(layer).filter(|_| !matches!(auth, Auth::Token(_)));
                     return Ok((auth, token.transpose()?));
@@ -70,25 +66,22 @@ impl Layers<'_> {
             // `NATS_SEED` without a JWT isn't an error, because it may have been set for another program.
             let is_foreign =
                 |layer: &Layer| key == Setting::UserSeed && layer.source == SettingSource::NatsVariables;
-            if let Some(layer) = self.layers.iter().find(|layer| layer.has(key) && !is_foreign(layer)) {
-                return Err(invalid(&layer.name_of(key), what, hint));
+            let mut layers = self.layers.iter().filter(|layer| !is_foreign(layer));
+            if let Some(written) = layers.find_map(|layer| layer.get(key)) {
+                return Err(invalid(written.name, what, hint));
             }
         }
         Ok((Auth::Nothing, None))
     }
 
     fn embedded(&self, credentials: &UrlCredentials, layer: &Layer) -> Result<Auth, Failure> {
-        self.user(
-            credentials.user.clone().into(),
-            credentials.password.clone().map(SecretSource::from),
-            layer,
-        )
+        let UrlCredentials { user, password } = credentials.clone();
+        self.user(user.into(), password.map(SecretSource::from), layer)
     }
 
     /// Whether every server given by a flag or variable is also in the context.
     fn uses_only_context_servers(&self) -> bool {
-        let servers =
-            |layer: &Layer| layer.with(Setting::Server, |written| server::parse(written.name, written.value));
+        let servers = |layer: &Layer| layer.get(Setting::Server).map(|it| server::parse(it.name, it.value));
         let Some(named) = self.layers.iter().filter(|layer| !layer.is_context()).find_map(servers) else {
             return true;
         };
@@ -97,7 +90,7 @@ impl Layers<'_> {
     }
 
     fn token(&self, layer: &Layer) -> Option<Result<SecretSource, Failure>> {
-        layer.with(Setting::Token, |written| secret::secret(written, self.env))
+        Some(secret::secret(layer.get(Setting::Token)?, self.env))
     }
 
     /// Returns the fallback credentials to try after a rejection, one set for each other way of interpreting
@@ -157,27 +150,19 @@ impl Layers<'_> {
     /// Returns the credentials for `key`, which is one of [`AUTH_SETTINGS`].
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other settings are no logins")]
     fn credentials(&self, key: Setting, layer: &Layer) -> Result<Auth, Failure> {
-        let secret = |written: ConfigValue<'_>| secret::secret(written, self.env);
-        let material = |written: ConfigValue<'_>| secret::material(written, self.env);
-        let auth = match key {
-            Setting::Creds => layer.with(key, material).transpose()?.map(Auth::Creds),
-            Setting::Nkey => layer.with(key, material).transpose()?.map(Auth::Nkey),
-            Setting::Token => layer.with(key, secret).transpose()?.map(Auth::Token),
+        let Some(written) = layer.get(key) else { return Ok(Auth::Nothing) };
+        match key {
+            Setting::Creds => secret::material(written, self.env).map(Auth::Creds),
+            Setting::Nkey => secret::material(written, self.env).map(Auth::Nkey),
+            Setting::Token => secret::secret(written, self.env).map(Auth::Token),
             Setting::UserJwt => {
                 let seed = self.companion(Setting::UserSeed, layer).transpose()?;
-                layer.with(key, secret).transpose()?.map(|jwt| Auth::Jwt { jwt, seed })
+                Ok(Auth::Jwt { jwt: secret::secret(written, self.env)?, seed })
             }
-            Setting::User => {
-                let user = layer.with(key, secret).transpose()?;
-                user.map(|user| self.user(user, None, layer)).transpose()?
-            }
-            Setting::Nsc => {
-                return Err(invalid(&layer.name_of(key), "is deprecated and not supported", NSC_HINT));
-            }
-            _ => None,
-        };
-        // `auth` is always `Some` here, because the caller chose a layer that sets `key`.
-        Ok(auth.unwrap_or_default())
+            Setting::User => self.user(secret::secret(written, self.env)?, None, layer),
+            Setting::Nsc => Err(invalid(written.name, "is deprecated and not supported", NSC_HINT)),
+            _ => Ok(Auth::Nothing),
+        }
     }
 
     /// Returns the credentials for a user name. As in the nats CLI, a user without a password is sent as a
@@ -198,7 +183,6 @@ impl Layers<'_> {
     /// a context's secret, but a context's secret is never combined with a user or JWT from another layer.
     fn companion(&self, key: Setting, layer: &Layer) -> Option<Result<SecretSource, Failure>> {
         let mut fitting = self.layers.iter().filter(|other| !other.is_context() || layer.is_context());
-        let with_it = fitting.find(|other| other.has(key))?;
-        with_it.with(key, |written| secret::secret(written, self.env))
+        Some(secret::secret(fitting.find_map(|other| other.get(key))?, self.env))
     }
 }

@@ -1,19 +1,10 @@
-//! The purpose of a connection, and the names of its flags.
+//! The words and flag names in which messages about the polling connection and the alert connection differ.
 
 use super::flags;
 use crate::base::failure::Failure;
+use crate::doctor::Connection;
 
-/// What a connection is for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ConnectionRole {
-    /// To monitor the servers, or to run a one-shot command.
-    #[default]
-    Watching,
-    /// To publish alerts over a separate connection, whose flags begin with `--alert-`.
-    Alerts,
-}
-
-impl ConnectionRole {
+impl Connection {
     /// Returns the prefix of log messages about the connection.
     pub(crate) fn prefix(self) -> &'static str {
         match self {

@@ -1,11 +1,11 @@
 //! Finds and reads the context files of the nats CLI.
 
-use std::path::{MAIN_SEPARATOR, Path, PathBuf};
+use std::path::{MAIN_SEPARATOR, Path};
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::flags::{Layer, Setting, SettingSource};
-use super::secret::{Env, expand_path, unreadable};
+use super::secret::{Env, expand_path, invalid, unreadable};
 use crate::base::failure::{Failure, FailureKind, reason};
 use crate::shell::text_file::read_to_string;
 
@@ -34,15 +34,14 @@ pub(super) fn load(choice: &ContextChoice, env: &Env, without: &str) -> Result<O
         }
         ContextChoice::Named { value, source } => {
             let directory = directory.ok_or_else(|| {
-                let message =
-                    format!("{source} names the context {value:?}, but the home directory is unknown");
-                Failure::new(FailureKind::Config, message, "set HOME, or pass the path of the context file")
+                let what = format!("names the context {value:?}, but the home directory is unknown");
+                invalid(source, &what, "set HOME, or pass the path of the context file")
             })?;
             by_name(value, source, &directory, without).map(Some)
         }
         ContextChoice::Selected => {
             let Some(directory) = directory else { return Ok(None) };
-            let Some(name) = selected(&directory.join("context.txt"))? else { return Ok(None) };
+            let Some(name) = selected(&directory) else { return Ok(None) };
             by_name(&name, "context.txt", &directory, without).map(Some)
         }
     }
@@ -50,8 +49,7 @@ pub(super) fn load(choice: &ContextChoice, env: &Env, without: &str) -> Result<O
 
 /// Whether the nats CLI would use a context by default.
 pub(super) fn is_selected(env: &Env) -> bool {
-    let file = env.contexts_home().map(|directory| directory.join("context.txt"));
-    env.variable("NATS_CONTEXT").is_some() || file.is_some_and(|file| matches!(selected(&file), Ok(Some(_))))
+    env.variable("NATS_CONTEXT").is_some() || env.contexts_home().is_some_and(|it| selected(&it).is_some())
 }
 
 /// Whether the value is a path: it ends in `.json` or contains a path separator. Everything else is a name.
@@ -60,10 +58,11 @@ fn is_path(value: &str) -> bool {
 }
 
 /// Returns the name that `nats context select` saved.
-fn selected(file: &Path) -> Result<Option<String>, Failure> {
-    match read_to_string(file) {
-        Ok(text) => Ok(Some(text.trim().to_owned()).filter(|name| !name.is_empty())),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+fn selected(directory: &Path) -> Option<String> {
+    let file = directory.join("context.txt");
+    match read_to_string(&file) {
+        Ok(text) => Some(text.trim().to_owned()).filter(|name| !name.is_empty()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
         // Only warn about the unreadable file, because the user didn't explicitly request a context.
         Err(error) => {
             tracing::warn!(
@@ -71,7 +70,7 @@ fn selected(file: &Path) -> Result<Option<String>, Failure> {
                 reason = %reason(&error),
                 "cannot read the selected context; continuing without it"
             );
-            Ok(None)
+            None
         }
     }
 }
@@ -79,12 +78,8 @@ fn selected(file: &Path) -> Result<Option<String>, Failure> {
 fn by_name(name: &str, source: &str, directory: &Path, without: &str) -> Result<Layer, Failure> {
     // The name becomes part of a path, so reject path traversal.
     if name.contains("..") || name.contains(['/', '\\', '\0']) {
-        let message = format!("{source} names the context {name:?}, which is not a valid name");
-        return Err(Failure::new(
-            FailureKind::Config,
-            message,
-            format!("choose one with --context NAME, or {without}"),
-        ));
+        let what = format!("names the context {name:?}, which is not a valid name");
+        return Err(invalid(source, &what, &format!("choose one with --context NAME, or {without}")));
     }
     let contexts = directory.join("context");
     let path = contexts.join(format!("{name}.json"));
@@ -113,13 +108,10 @@ fn missing(name: &str, source: &str, contexts: &Path, without: &str) -> Failure 
 /// Returns the names of the existing contexts, in order; at most 20, which is enough for a hint.
 fn known(contexts: &Path) -> Vec<String> {
     let Ok(entries) = std::fs::read_dir(contexts) else { return Vec::new() };
-    let mut names: Vec<String> = entries
-        .filter_map(|entry| {
-            let path: PathBuf = entry.ok()?.path();
-            let json = path.extension().is_some_and(|extension| extension == "json");
-            json.then(|| path.file_stem().map(|stem| stem.to_string_lossy().into_owned()))?
-        })
-        .collect();
+    let paths = entries.flatten().map(|entry| entry.path());
+    let files = paths.filter(|path| path.extension().is_some_and(|extension| extension == "json"));
+    let mut names: Vec<String> =
+        files.filter_map(|path| Some(path.file_stem()?.to_string_lossy().into_owned())).collect();
     names.sort();
     names.truncate(20);
     names
@@ -128,47 +120,32 @@ fn known(contexts: &Path) -> Vec<String> {
 /// Parses a context. This uses a plain JSON object and no derived type, because the errors of a derived type
 /// quote the invalid value, which may be a password.
 fn parse(name: &str, path: &Path, text: &str, without: &str) -> Result<Layer, Failure> {
-    let invalid = |what: String, hint: &str| {
-        let message = format!("the context file {} {what}", path.display());
-        Failure::new(FailureKind::Config, message, hint)
-    };
+    let (file, fix) = (format!("the context file {}", path.display()), "fix it with `nats context edit`");
     let value: Value = serde_json::from_str(text).map_err(|error| {
         let what = format!("is not valid JSON at line {}, column {}", error.line(), error.column());
-        invalid(what, &format!("fix it with `nats context edit`, or {without}"))
+        invalid(&file, &what, &format!("{fix}, or {without}"))
     })?;
     let Value::Object(fields) = value else {
-        return Err(invalid(
-            "is not a JSON object".into(),
-            &format!("fix it with `nats context edit`, or {without}"),
-        ));
+        return Err(invalid(&file, "is not a JSON object", &format!("{fix}, or {without}")));
     };
     let mut layer = Layer::new(SettingSource::Context(name.to_owned()));
     for (key, field) in SettingSource::fields() {
-        let wanted = if key == Setting::TlsFirst { "true or false" } else { "a string" };
-        let value = field_text(&fields, field, key).ok_or_else(|| {
-            invalid(format!("has a field {field:?} that is not {wanted}"), "fix it with `nats context edit`")
-        })?;
-        layer.set(key, value);
+        let is_switch = key == Setting::TlsFirst;
+        match fields.get(field) {
+            None | Some(Value::Null) => {}
+            Some(Value::Bool(set)) if is_switch => layer.set(key, &set.to_string()),
+            Some(Value::String(text)) if !is_switch => layer.set(key, text),
+            Some(_) => {
+                let wanted = if is_switch { "true or false" } else { "a string" };
+                return Err(invalid(&file, &format!("has a field {field:?} that is not {wanted}"), fix));
+            }
+        }
     }
     // SOCKS proxies aren't supported. Fail instead of connecting directly, which would surprise the user and
     // rarely work.
     if fields.get("socks_proxy").and_then(Value::as_str).is_some_and(|proxy| !proxy.is_empty()) {
-        return Err(invalid(
-            "uses a SOCKS proxy, which is not supported".into(),
-            &format!("remove socks_proxy from the context, or {without} with --server"),
-        ));
+        let hint = format!("remove socks_proxy from the context, or {without} with --server");
+        return Err(invalid(&file, "uses a SOCKS proxy, which is not supported", &hint));
     }
     Ok(layer)
-}
-
-/// Returns the text of a field: empty if it is absent, `None` if it has the wrong type.
-fn field_text(fields: &Map<String, Value>, field: &str, key: Setting) -> Option<String> {
-    match fields.get(field) {
-        None | Some(Value::Null) => Some(String::new()),
-        Some(Value::Bool(set)) if key == Setting::TlsFirst => {
-            Some(if *set { "true" } else { "false" }.to_owned())
-        }
-        Some(Value::String(text)) if key != Setting::TlsFirst => Some(text.clone()),
-        Some(_) => None,
-    }
 }

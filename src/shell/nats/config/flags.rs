@@ -112,47 +112,33 @@ pub(super) enum Setting {
 }
 
 /// The names of a setting: as a flag, as a variable of the nats CLI, and as a field of a context.
-struct SettingNames {
-    key: Setting,
-    flag: Option<&'static str>,
-    variable: Option<&'static str>,
-    field: Option<&'static str>,
-}
-
-const fn names(
-    key: Setting,
-    flag: Option<&'static str>,
-    variable: Option<&'static str>,
-    field: Option<&'static str>,
-) -> SettingNames {
-    SettingNames { key, flag, variable, field }
-}
+struct SettingNames(Setting, Option<&'static str>, Option<&'static str>, Option<&'static str>);
 
 const TABLE: [SettingNames; 18] = [
-    names(Setting::Server, Some("server"), Some("NATS_URL"), Some("url")),
-    names(Setting::User, Some("user"), Some("NATS_USER"), Some("user")),
-    names(Setting::Password, Some("password"), Some("NATS_PASSWORD"), Some("password")),
-    names(Setting::Token, Some("token"), Some("NATS_TOKEN"), Some("token")),
-    names(Setting::Creds, Some("creds"), Some("NATS_CREDS"), Some("creds")),
-    names(Setting::Nkey, Some("nkey"), Some("NATS_NKEY"), Some("nkey")),
-    names(Setting::UserJwt, Some("jwt"), Some("NATS_JWT"), Some("user_jwt")),
-    names(Setting::UserSeed, Some("seed"), Some("NATS_SEED"), Some("user_seed")),
-    names(Setting::Nsc, None, None, Some("nsc")),
-    names(Setting::ClientCert, Some("tlscert"), Some("NATS_CERT"), Some("cert")),
-    names(Setting::ClientKey, Some("tlskey"), Some("NATS_KEY"), Some("key")),
-    names(Setting::TlsCa, Some("tlsca"), Some("NATS_CA"), Some("ca")),
-    names(Setting::TlsFirst, Some("tlsfirst"), None, Some("tls_first")),
-    names(Setting::Context, Some("context"), Some("NATS_CONTEXT"), None),
-    names(Setting::NoContext, Some("no-context"), None, None),
-    names(Setting::InboxPrefix, Some("inbox-prefix"), None, Some("inbox_prefix")),
-    names(Setting::ConnectionName, Some("connection-name"), None, None),
-    names(Setting::Timeout, Some("timeout"), Some("NATS_TIMEOUT"), None),
+    SettingNames(Setting::Server, Some("server"), Some("NATS_URL"), Some("url")),
+    SettingNames(Setting::User, Some("user"), Some("NATS_USER"), Some("user")),
+    SettingNames(Setting::Password, Some("password"), Some("NATS_PASSWORD"), Some("password")),
+    SettingNames(Setting::Token, Some("token"), Some("NATS_TOKEN"), Some("token")),
+    SettingNames(Setting::Creds, Some("creds"), Some("NATS_CREDS"), Some("creds")),
+    SettingNames(Setting::Nkey, Some("nkey"), Some("NATS_NKEY"), Some("nkey")),
+    SettingNames(Setting::UserJwt, Some("jwt"), Some("NATS_JWT"), Some("user_jwt")),
+    SettingNames(Setting::UserSeed, Some("seed"), Some("NATS_SEED"), Some("user_seed")),
+    SettingNames(Setting::Nsc, None, None, Some("nsc")),
+    SettingNames(Setting::ClientCert, Some("tlscert"), Some("NATS_CERT"), Some("cert")),
+    SettingNames(Setting::ClientKey, Some("tlskey"), Some("NATS_KEY"), Some("key")),
+    SettingNames(Setting::TlsCa, Some("tlsca"), Some("NATS_CA"), Some("ca")),
+    SettingNames(Setting::TlsFirst, Some("tlsfirst"), None, Some("tls_first")),
+    SettingNames(Setting::Context, Some("context"), Some("NATS_CONTEXT"), None),
+    SettingNames(Setting::NoContext, Some("no-context"), None, None),
+    SettingNames(Setting::InboxPrefix, Some("inbox-prefix"), None, Some("inbox_prefix")),
+    SettingNames(Setting::ConnectionName, Some("connection-name"), None, None),
+    SettingNames(Setting::Timeout, Some("timeout"), Some("NATS_TIMEOUT"), None),
 ];
 
 /// Returns the flags that also exist as `--alert-…`, for the alert connection.
 pub(super) fn with_alert_variant() -> impl Iterator<Item = &'static str> {
     let shared = |key| matches!(key, Setting::NoContext | Setting::ConnectionName | Setting::Timeout);
-    TABLE.iter().filter(move |names| !shared(names.key)).filter_map(|names| names.flag)
+    TABLE.iter().filter_map(move |&SettingNames(key, flag, ..)| flag.filter(|_| !shared(key)))
 }
 
 /// Where a set of connection settings comes from.
@@ -169,23 +155,21 @@ pub(super) enum SettingSource {
 
 impl SettingSource {
     /// Returns the name of `key` in this source, for errors; `None` if it cannot be set there.
-    pub(super) fn name_of(&self, key: Setting) -> Option<String> {
-        let names = TABLE.iter().find(|names| names.key == key)?;
+    fn name_of(&self, key: Setting) -> Option<String> {
+        let &SettingNames(_, flag, variable, field) = TABLE.iter().find(|names| names.0 == key)?;
         match self {
-            Self::Flags => names.flag.map(|flag| format!("--{flag}")),
+            Self::Flags => flag.map(|flag| format!("--{flag}")),
             Self::OwnVariables => {
-                names.flag.map(|flag| format!("METAWATCH_{}", flag.to_uppercase().replace('-', "_")))
+                flag.map(|flag| format!("METAWATCH_{}", flag.to_uppercase().replace('-', "_")))
             }
-            Self::NatsVariables => names.variable.map(str::to_owned),
-            Self::Context(context) => {
-                names.field.map(|field| format!("{field:?} of the context {context:?}"))
-            }
+            Self::NatsVariables => variable.map(str::to_owned),
+            Self::Context(context) => field.map(|field| format!("{field:?} of the context {context:?}")),
         }
     }
 
     /// Returns the fields of a context file that are read, with their settings.
     pub(super) fn fields() -> impl Iterator<Item = (Setting, &'static str)> {
-        TABLE.iter().filter_map(|names| Some((names.key, names.field?)))
+        TABLE.iter().filter_map(|&SettingNames(key, .., field)| Some((key, field?)))
     }
 }
 
@@ -195,7 +179,8 @@ pub(super) struct Layer {
     pub(super) source: SettingSource,
     /// Whether to expand `$VAR` in secrets.
     pub(super) expand_variables: bool,
-    values: BTreeMap<Setting, Secret>,
+    /// The values, each with the name that its setting has in this source.
+    values: BTreeMap<Setting, (String, Secret)>,
 }
 
 impl Layer {
@@ -203,10 +188,9 @@ impl Layer {
         Self { source, expand_variables: false, values: BTreeMap::new() }
     }
 
-    pub(super) fn set(&mut self, key: Setting, value: impl Into<Secret>) {
-        let value = value.into();
-        if !value.expose().is_empty() {
-            self.values.insert(key, value);
+    pub(super) fn set(&mut self, key: Setting, value: &str) {
+        if let Some(name) = self.source.name_of(key).filter(|_| !value.is_empty()) {
+            self.values.insert(key, (name, value.into()));
         }
     }
 
@@ -214,15 +198,9 @@ impl Layer {
         self.values.contains_key(&key)
     }
 
-    /// If this layer sets `key`, calls `use_it` with the value and the setting's name for error messages.
-    pub(super) fn with<T>(&self, key: Setting, use_it: impl FnOnce(ConfigValue<'_>) -> T) -> Option<T> {
-        let value = self.values.get(&key)?.expose();
-        let name = self.name_of(key);
-        Some(use_it(ConfigValue { name: &name, value, expand_variables: self.expand_variables }))
-    }
-
-    pub(super) fn name_of(&self, key: Setting) -> String {
-        self.source.name_of(key).unwrap_or_else(|| format!("{key:?}"))
+    pub(super) fn get(&self, key: Setting) -> Option<ConfigValue<'_>> {
+        let (name, value) = self.values.get(&key)?;
+        Some(ConfigValue { name, value: value.expose(), expand_variables: self.expand_variables })
     }
 
     pub(super) fn is_context(&self) -> bool {
@@ -232,35 +210,28 @@ impl Layer {
     /// Builds the layer of settings given as command-line flags.
     pub(super) fn of_flags(flags: &ConnectFlags) -> Self {
         let mut layer = Self::new(SettingSource::Flags);
-        let secrets = [
-            (Setting::Server, &flags.server),
-            (Setting::User, &flags.user),
-            (Setting::Password, &flags.password),
-            (Setting::Token, &flags.token),
-            (Setting::Creds, &flags.creds),
-            (Setting::Nkey, &flags.nkey),
-            (Setting::UserJwt, &flags.jwt),
-            (Setting::UserSeed, &flags.seed),
+        let timeout = flags.timeout.map(|timeout| humantime::format_duration(timeout).to_string());
+        let values = [
+            (Setting::Server, flags.server.as_ref().map(Secret::expose)),
+            (Setting::User, flags.user.as_ref().map(Secret::expose)),
+            (Setting::Password, flags.password.as_ref().map(Secret::expose)),
+            (Setting::Token, flags.token.as_ref().map(Secret::expose)),
+            (Setting::Creds, flags.creds.as_ref().map(Secret::expose)),
+            (Setting::Nkey, flags.nkey.as_ref().map(Secret::expose)),
+            (Setting::UserJwt, flags.jwt.as_ref().map(Secret::expose)),
+            (Setting::UserSeed, flags.seed.as_ref().map(Secret::expose)),
+            (Setting::ClientCert, flags.tlscert.as_deref()),
+            (Setting::ClientKey, flags.tlskey.as_deref()),
+            (Setting::TlsCa, flags.tlsca.as_deref()),
+            (Setting::Context, flags.context.as_deref()),
+            (Setting::InboxPrefix, flags.inbox_prefix.as_deref()),
+            (Setting::ConnectionName, flags.connection_name.as_deref()),
+            (Setting::TlsFirst, flags.tlsfirst.then_some("true")),
+            (Setting::NoContext, flags.no_context.then_some("true")),
+            (Setting::Timeout, timeout.as_deref()),
         ];
-        for (key, value) in secrets {
-            layer.set(key, value.clone().unwrap_or_default());
-        }
-        let texts = [
-            (Setting::ClientCert, &flags.tlscert),
-            (Setting::ClientKey, &flags.tlskey),
-            (Setting::TlsCa, &flags.tlsca),
-            (Setting::Context, &flags.context),
-            (Setting::InboxPrefix, &flags.inbox_prefix),
-            (Setting::ConnectionName, &flags.connection_name),
-        ];
-        for (key, value) in texts {
-            layer.set(key, value.clone().unwrap_or_default());
-        }
-        for (key, set) in [(Setting::TlsFirst, flags.tlsfirst), (Setting::NoContext, flags.no_context)] {
-            layer.set(key, if set { "true" } else { "" });
-        }
-        if let Some(timeout) = flags.timeout {
-            layer.set(Setting::Timeout, humantime::format_duration(timeout).to_string());
+        for (key, value) in values {
+            layer.set(key, value.unwrap_or_default());
         }
         layer
     }
@@ -269,9 +240,9 @@ impl Layer {
     /// `source`.
     pub(super) fn of_variables(source: SettingSource, env: &Env) -> Self {
         let mut layer = Self::new(source);
-        for names in &TABLE {
-            let value = layer.source.name_of(names.key).and_then(|name| env.variable(&name));
-            layer.set(names.key, value.unwrap_or_default());
+        for SettingNames(key, ..) in TABLE {
+            let value = layer.source.name_of(key).and_then(|name| env.variable(&name));
+            layer.set(key, value.unwrap_or_default());
         }
         layer
     }

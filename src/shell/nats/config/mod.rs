@@ -20,7 +20,6 @@ mod shown;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use connection_role::ConnectionRole;
 pub(crate) use flags::ConnectFlags;
 #[cfg(feature = "cli")]
 pub(crate) use flags::parse_server_flag;
@@ -32,13 +31,14 @@ pub(crate) use shown::shown_path;
 use crate::base::duration::parse_duration;
 use crate::base::failure::Failure;
 use crate::base::name::is_subject;
+use crate::doctor::Connection;
 use crate::doctor::rights::SHIPPED_INBOX;
 use auth::{AUTH_SETTINGS, AlternativeAuth};
 use cli_flags::CliContext;
 use context::ContextChoice;
 use flags::{Layer, Setting, SettingSource};
 use secret::{ConfigValue, invalid};
-use server::{ServerList, UrlCredentials};
+use server::UrlCredentials;
 
 const DEFAULT_SERVER: &str = "nats://127.0.0.1:4222";
 const DEFAULT_INBOX: &str = "_INBOX";
@@ -87,7 +87,7 @@ pub(crate) struct ConnectConfig {
     /// intervals without incoming data.
     pub(crate) ping_interval: Duration,
     /// What the connection is for.
-    pub(crate) role: ConnectionRole,
+    pub(crate) role: Connection,
     /// The nats CLI context that was used, if any.
     pub(crate) context: Option<String>,
     /// Which context flags a `nats` command in our advice needs in order to connect in the same way.
@@ -98,11 +98,10 @@ pub(crate) struct ConnectConfig {
 }
 
 /// The authentication method and its credentials.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Auth {
     /// No credentials: the server requires none, has a `no_auth_user`, or identifies the client by its
     /// certificate.
-    #[default]
     Nothing,
     /// A token.
     Token(SecretSource),
@@ -149,7 +148,7 @@ impl ConnectConfig {
     pub(crate) fn resolve(flags: &ConnectFlags, env: &Env) -> Result<Self, Failure> {
         let own = Layer::of_variables(SettingSource::OwnVariables, env);
         let nats = Layer::of_variables(SettingSource::NatsVariables, env);
-        Self::of_layers(vec![Layer::of_flags(flags), own, nats], env, ConnectionRole::Watching)
+        Self::of_layers(vec![Layer::of_flags(flags), own, nats], env, Connection::Watching)
     }
 
     /// Returns this configuration for a watcher that polls every `interval`: the connection is closed when
@@ -191,13 +190,13 @@ impl ConnectConfig {
     }
 
     /// Builds the configuration from these layers of settings, plus the nats CLI context that they select.
-    fn of_layers(layers: Vec<Layer>, env: &Env, role: ConnectionRole) -> Result<Self, Failure> {
+    fn of_layers(layers: Vec<Layer>, env: &Env, role: Connection) -> Result<Self, Failure> {
         let mut layers = Layers { layers, env };
         let choice = layers.choice()?;
         // Any error is reported below, where the context's settings are read too.
         let own_tls = layers.tls().unwrap_or_default();
         layers.layers.extend(context::load(&choice, env, role.without_context())?);
-        let (ServerList { addresses: servers, .. }, credentials) = layers.servers()?;
+        let (servers, credentials) = layers.servers()?;
         let list_requires_tls = servers.iter().any(server::has_tls_scheme);
         let (auth, token) = layers.auth(&credentials)?;
         let tls = layers.tls()?;
@@ -218,8 +217,11 @@ impl ConnectConfig {
             tls,
             list_requires_tls,
             inbox_prefix: layers.inbox_prefix()?,
-            needs_shipped_inbox: layers.text(Setting::InboxPrefix).is_none().then(Arc::default),
-            name: layers.text(Setting::ConnectionName).unwrap_or_else(|| env!("CARGO_PKG_NAME").to_owned()),
+            needs_shipped_inbox: layers.get(Setting::InboxPrefix).is_none().then(Arc::default),
+            name: layers
+                .get(Setting::ConnectionName)
+                .map_or(env!("CARGO_PKG_NAME"), |it| it.value)
+                .to_owned(),
             timeout: layers.timeout()?,
             ping_interval: DEFAULT_PING_INTERVAL,
             role,
@@ -232,9 +234,9 @@ impl ConnectConfig {
     /// credentials, and environment variables don't apply.
     pub(crate) fn for_alerts(&self, flags: &ConnectFlags, env: &Env) -> Result<Self, Failure> {
         let flags = ConnectFlags { no_context: flags.context.is_none(), ..flags.clone() };
-        let mut config = Self::of_layers(vec![Layer::of_flags(&flags)], env, ConnectionRole::Alerts)
-            .map_err(|failure| {
-                let failure = ConnectionRole::Alerts.word(failure);
+        let mut config =
+            Self::of_layers(vec![Layer::of_flags(&flags)], env, Connection::Alerts).map_err(|failure| {
+                let failure = Connection::Alerts.word(failure);
                 Failure::new(failure.kind(), format!("the connection for alerts: {failure}"), failure.hint())
             })?;
         if flags.server.is_none() && flags.context.is_none() {
@@ -262,31 +264,19 @@ struct Layers<'a> {
 type EmbeddedCredentials = Option<(usize, UrlCredentials)>;
 
 impl Layers<'_> {
-    /// Calls `use_it` with the value from the highest-priority layer that sets `key`.
-    fn first<T>(&self, key: Setting, use_it: impl FnOnce(ConfigValue<'_>) -> T) -> Option<T> {
-        self.layers.iter().find(|layer| layer.has(key)).and_then(|layer| layer.with(key, use_it))
-    }
-
-    fn text(&self, key: Setting) -> Option<String> {
-        self.first(key, |written| written.value.to_owned())
-    }
-
-    fn switch(&self, key: Setting) -> Result<bool, Failure> {
-        self.first(key, switch).unwrap_or(Ok(false))
+    /// Returns the value from the highest-priority layer that sets `key`.
+    fn get(&self, key: Setting) -> Option<ConfigValue<'_>> {
+        self.layers.iter().find_map(|layer| layer.get(key))
     }
 
     /// Returns which context to use, according to the highest-priority layer that names or disables one.
     fn choice(&self) -> Result<ContextChoice, Failure> {
         for layer in &self.layers {
-            if layer.with(Setting::NoContext, switch).transpose()? == Some(true) {
+            if switch(layer.get(Setting::NoContext))? {
                 return Ok(ContextChoice::Nothing);
             }
-            let named = |written: ConfigValue<'_>| ContextChoice::Named {
-                value: written.value.to_owned(),
-                source: written.name.to_owned(),
-            };
-            if let Some(choice) = layer.with(Setting::Context, named) {
-                return Ok(choice);
+            if let Some(ConfigValue { name, value, .. }) = layer.get(Setting::Context) {
+                return Ok(ContextChoice::Named { value: value.to_owned(), source: name.to_owned() });
             }
         }
         Ok(ContextChoice::Selected)
@@ -332,13 +322,13 @@ impl Layers<'_> {
     }
 
     /// Returns the servers, and any credentials in their URLs.
-    fn servers(&self) -> Result<(ServerList, EmbeddedCredentials), Failure> {
+    fn servers(&self) -> Result<(Vec<ServerAddr>, EmbeddedCredentials), Failure> {
         let layer = self.layers.iter().position(|layer| layer.has(Setting::Server));
-        let parse = |written: ConfigValue<'_>| server::parse(written.name, written.value);
-        let default = || server::parse("the default", DEFAULT_SERVER);
-        let mut list = self.first(Setting::Server, parse).unwrap_or_else(default)?;
-        let credentials = layer.zip(list.credentials.take());
-        Ok((list, credentials))
+        let list = match self.get(Setting::Server) {
+            Some(written) => server::parse(written.name, written.value)?,
+            None => server::parse("the default", DEFAULT_SERVER)?,
+        };
+        Ok((list.addresses, layer.zip(list.credentials)))
     }
 
     fn tls(&self) -> Result<Tls, Failure> {
@@ -349,49 +339,44 @@ impl Layers<'_> {
         let from_context = self.layers.iter().find(is_pair).is_some_and(Layer::is_context);
         let half = |key: Setting| {
             let mut fitting = self.layers.iter().filter(|layer| layer.is_context() == from_context);
-            let layer = fitting.find(|layer| layer.has(key));
-            layer.and_then(|layer| layer.with(key, |written| (written.name.to_owned(), path(written))))
+            fitting.find_map(|layer| layer.get(key))
         };
         let client = match (half(Setting::ClientCert), half(Setting::ClientKey)) {
-            (Some((_, cert)), Some((_, key))) => Some((cert?, key?)),
+            (Some(cert), Some(key)) => Some((path(cert)?, path(key)?)),
             (None, None) => None,
-            (Some((name, _)), None) => {
+            (Some(cert), None) => {
                 let hint =
                     "pass the private key with --tlskey; if one file contains both, pass it to both flags";
-                return Err(invalid(&name, "is set without its private key", hint));
+                return Err(invalid(cert.name, "is set without its private key", hint));
             }
-            (None, Some((name, _))) => {
+            (None, Some(key)) => {
                 let hint = "pass the certificate with --tlscert";
-                return Err(invalid(&name, "is set without its certificate", hint));
+                return Err(invalid(key.name, "is set without its certificate", hint));
             }
         };
-        let ca = self.first(Setting::TlsCa, path).transpose()?;
-        Ok(Tls { ca, client, first: self.switch(Setting::TlsFirst)? })
+        let ca = self.get(Setting::TlsCa).map(path).transpose()?;
+        Ok(Tls { ca, client, first: switch(self.get(Setting::TlsFirst))? })
     }
 
     fn inbox_prefix(&self) -> Result<String, Failure> {
-        let check = |written: ConfigValue<'_>| {
-            if is_subject(written.value) {
-                return Ok(written.value.to_owned());
-            }
+        let Some(written) = self.get(Setting::InboxPrefix) else { return Ok(DEFAULT_INBOX.to_owned()) };
+        if !is_subject(written.value) {
             let hint = "use a subject such as _INBOX.metawatch, without wildcards or spaces";
-            Err(invalid(written.name, "is not a valid subject prefix", hint))
-        };
-        self.first(Setting::InboxPrefix, check).unwrap_or_else(|| Ok(DEFAULT_INBOX.to_owned()))
+            return Err(invalid(written.name, "is not a valid subject prefix", hint));
+        }
+        Ok(written.value.to_owned())
     }
 
     fn timeout(&self) -> Result<Duration, Failure> {
-        let parse = |written: ConfigValue<'_>| {
-            let parsed = parse_duration(written.value).ok().filter(|timeout| !timeout.is_zero());
-            parsed.ok_or_else(|| {
-                invalid(written.name, "is not a duration", "use a value such as 5s, 500ms or 1m")
-            })
-        };
-        self.first(Setting::Timeout, parse).unwrap_or(Ok(DEFAULT_TIMEOUT))
+        let Some(written) = self.get(Setting::Timeout) else { return Ok(DEFAULT_TIMEOUT) };
+        let parsed = parse_duration(written.value).ok().filter(|timeout| !timeout.is_zero());
+        parsed
+            .ok_or_else(|| invalid(written.name, "is not a duration", "use a value such as 5s, 500ms or 1m"))
     }
 }
 
-fn switch(written: ConfigValue<'_>) -> Result<bool, Failure> {
+fn switch(written: Option<ConfigValue<'_>>) -> Result<bool, Failure> {
+    let Some(written) = written else { return Ok(false) };
     match written.value.to_ascii_lowercase().as_str() {
         "1" | "true" | "yes" | "on" => Ok(true),
         "0" | "false" | "no" | "off" => Ok(false),

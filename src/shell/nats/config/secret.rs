@@ -1,6 +1,7 @@
 //! Secrets, and the `env://`, `file://` and `data:` references to them.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -48,7 +49,7 @@ impl fmt::Debug for Secret {
 pub struct Env {
     variables: BTreeMap<String, String>,
     /// The user's home directory from `/etc/passwd`, which may differ from `HOME`.
-    account_home: Option<PathBuf>,
+    pub(super) account_home: Option<PathBuf>,
 }
 
 impl Env {
@@ -80,12 +81,6 @@ impl Env {
     /// Returns the home directory.
     pub(crate) fn home(&self) -> Option<PathBuf> {
         self.variable("HOME").or_else(|| self.variable("USERPROFILE")).map(PathBuf::from)
-    }
-
-    /// Returns the same environment for a user whose account has this home directory.
-    #[cfg(test)]
-    pub(super) fn of_account(self, home: &Path) -> Self {
-        Self { account_home: Some(home.to_owned()), ..self }
     }
 
     /// Returns the nats CLI's configuration directory: `nats` in `$XDG_CONFIG_HOME` if that is absolute, and
@@ -147,26 +142,26 @@ pub(super) struct ConfigValue<'a> {
 /// Resolves a value to a literal secret or a file. A file is read at every connect, so here it is only
 /// checked for readability.
 pub(super) fn secret(written: ConfigValue<'_>, env: &Env) -> Result<SecretSource, Failure> {
-    match pointer(written, env)? {
-        Pointer::File(path) => {
+    match reference(written, env)? {
+        Some(SecretSource::File(path)) => {
             read_to_string(&path).map_err(|error| unreadable(written.name, &path, &error))?;
             Ok(SecretSource::File(path))
         }
-        Pointer::Value(secret) => Ok(secret.into()),
+        Some(text) => Ok(text),
         // An unset variable stays as it is written, because `$` is common in passwords.
-        Pointer::Plain(text) if written.expand_variables => {
-            expand(text, |name| Some(env.variable(name).map_or_else(|| format!("${name}"), str::to_owned)))
-                .map(SecretSource::from)
-                .map_err(|_| invalid(written.name, "cannot be expanded", "use the full value"))
+        None if written.expand_variables => {
+            let value = |name: &str| env.variable(name).map_or_else(|| format!("${name}"), str::to_owned);
+            let Ok(text) = expand::<Infallible>(written.value, |name| Ok(value(name)));
+            Ok(text.into())
         }
-        Pointer::Plain(text) => Ok(text.into()),
+        None => Ok(written.value.into()),
     }
 }
 
 /// Resolves a secret immediately, reading its file if necessary. Text before a reference is kept, as in
 /// `Bearer env://NAME`. `name` identifies the setting in errors.
 pub(crate) fn resolve_secret(name: &str, value: &str, env: &Env) -> Result<Secret, Failure> {
-    let (words, last) = value.rsplit_once(' ').map_or(("", value), |(words, last)| (words, last));
+    let (words, last) = value.rsplit_once(' ').unwrap_or(("", value));
     let is_pointer =
         ["env://", "file://", "data:", "op://", "nsc://"].iter().any(|kind| last.starts_with(kind));
     let (words, value) = if is_pointer { (words, last) } else { ("", value) };
@@ -183,13 +178,12 @@ pub(crate) fn resolve_secret(name: &str, value: &str, env: &Env) -> Result<Secre
 /// Resolves an NKey or credentials setting, which can be a reference such as `env://NAME`, the key material
 /// itself or a file path.
 pub(super) fn material(written: ConfigValue<'_>, env: &Env) -> Result<SecretSource, Failure> {
-    match pointer(written, env)? {
-        Pointer::File(path) => Ok(SecretSource::File(path)),
-        Pointer::Value(secret) => Ok(SecretSource::Text(secret)),
-        Pointer::Plain(text) if is_seed(text.trim()) || text.contains("-----BEGIN") => {
-            Ok(SecretSource::Text(Secret::from(text)))
+    match reference(written, env)? {
+        Some(source) => Ok(source),
+        None if is_seed(written.value.trim()) || written.value.contains("-----BEGIN") => {
+            Ok(written.value.into())
         }
-        Pointer::Plain(_) => path(written, env).map(SecretSource::File),
+        None => path(written, env).map(SecretSource::File),
     }
 }
 
@@ -205,40 +199,26 @@ fn is_seed(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_uppercase() || (b'2'..=b'7').contains(&byte))
 }
 
-enum Pointer<'a> {
-    File(PathBuf),
-    Value(Secret),
-    Plain(&'a str),
-}
-
-impl Pointer<'_> {
-    /// Strips the trailing newline that `echo … | base64` leaves, as the nats CLI does.
-    fn value(text: &str) -> Self {
-        Self::Value(text.trim_end_matches(['\r', '\n']).into())
-    }
-}
-
-fn pointer<'a>(written: ConfigValue<'a>, env: &Env) -> Result<Pointer<'a>, Failure> {
-    let (name, value) = (written.name, written.value);
+/// Resolves a reference to a secret, such as `env://NAME`. Returns `None` if the value isn't a reference.
+fn reference(written: ConfigValue<'_>, env: &Env) -> Result<Option<SecretSource>, Failure> {
+    let ConfigValue { name, value, .. } = written;
+    // Strip the trailing newline that `echo … | base64` leaves, as the nats CLI does.
+    let literal = |text: &str| Some(SecretSource::from(text.trim_end_matches(['\r', '\n'])));
     if let Some(variable) = value.strip_prefix("env://") {
-        let found = env.variable(variable).map(Pointer::value);
-        return found.ok_or_else(|| {
+        return env.variable(variable).map(literal).ok_or_else(|| {
             let variable = shown_variable(variable);
             let hint = format!("export {variable}, or set {name} in another way");
             invalid(name, &format!("points to the variable {variable}, which is not set"), &hint)
         });
     }
     if let Some(file) = value.strip_prefix("file://") {
-        return expand_path(name, file, env).map(Pointer::File);
+        return Ok(Some(SecretSource::File(expand_path(name, file, env)?)));
     }
     if let Some(rest) = value.strip_prefix("data:") {
-        return decode_data(rest).map(|text| Pointer::value(&text)).ok_or_else(|| {
-            invalid(
-                name,
-                "is not a valid data: URI",
-                "use data:;base64,TEXT with standard base64, or data:,TEXT",
-            )
-        });
+        let hint = "use data:;base64,TEXT with standard base64, or data:,TEXT";
+        return Ok(literal(
+            &decode_data(rest).ok_or_else(|| invalid(name, "is not a valid data: URI", hint))?,
+        ));
     }
     if value.starts_with("op://") {
         let hint = "set a variable with `op run -- metawatch ...`, and refer to it as env://NAME";
@@ -247,7 +227,7 @@ fn pointer<'a>(written: ConfigValue<'a>, env: &Env) -> Result<Pointer<'a>, Failu
     if value.starts_with("nsc://") {
         return Err(invalid(name, "points to nsc (nsc://), which is not supported", NSC_HINT));
     }
-    Ok(Pointer::Plain(value))
+    Ok(None)
 }
 
 /// The error hint for credentials that refer to an `nsc` store, which metawatch can't read.
@@ -277,12 +257,13 @@ pub(super) fn percent_decode(text: &str) -> Option<Vec<u8>> {
 /// Expands `~` at the start and `$VAR` anywhere. A variable that is not set is an error, because the path
 /// would then name another file.
 pub(super) fn expand_path(name: &str, text: &str, env: &Env) -> Result<PathBuf, Failure> {
+    let unset = |variable: &str| {
+        let variable = if is_plain_path(Path::new(text)) { variable } else { shown_variable(variable) };
+        let what = format!("names the variable {variable}, which is not set");
+        invalid(name, &what, &format!("export {variable}, or use the full path"))
+    };
     let expanded =
-        expand(text, |variable| env.variable(variable).map(str::to_owned)).map_err(|variable| {
-            let variable = if is_plain_path(Path::new(text)) { &variable } else { shown_variable(&variable) };
-            let what = format!("names the variable {variable}, which is not set");
-            invalid(name, &what, &format!("export {variable}, or use the full path"))
-        })?;
+        expand(text, |variable| env.variable(variable).map(str::to_owned).ok_or_else(|| unset(variable)))?;
     let Some(rest) = expanded.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'))
     else {
         return Ok(PathBuf::from(expanded));
@@ -293,9 +274,8 @@ pub(super) fn expand_path(name: &str, text: &str, env: &Env) -> Result<PathBuf, 
     Ok(home.join(rest.trim_start_matches('/')))
 }
 
-/// Expands `$NAME` and `${NAME}`, leaving a lone `$` unchanged. If `lookup` doesn't know a variable, returns
-/// its name as the error.
-fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<String, String> {
+/// Expands `$NAME` and `${NAME}`, leaving a lone `$` unchanged.
+fn expand<E>(text: &str, lookup: impl Fn(&str) -> Result<String, E>) -> Result<String, E> {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
@@ -312,7 +292,7 @@ fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<String,
             rest = after;
             continue;
         }
-        out.push_str(&lookup(name).ok_or_else(|| name.to_owned())?);
+        out.push_str(&lookup(name)?);
         rest = next;
     }
     out.push_str(rest);

@@ -28,30 +28,23 @@ pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
         // Look ahead for an entry with an `@` but no scheme, so that an error doesn't quote the first half of
         // the password.
         let mut unschemed = texts[index + 1..].iter().take_while(|later| !later.contains("://"));
-        let (address, credentials) =
-            match (parse_one(name, text), unschemed.find_map(|later| later.rsplit_once('@'))) {
-                (parsed, None) => parsed?,
-                (Ok(parsed), Some((later, _)))
-                    if parsed.1.is_some() || (later.contains(':') && !text.contains("://")) =>
-                {
-                    parsed
-                }
-                (_, Some(_)) => {
-                    return Err(invalid(
-                        name,
-                        "seems to have a comma in a user name or password",
-                        ESCAPE_HINT,
-                    ));
-                }
-            };
+        let later_credentials = unschemed.find_map(|later| later.rsplit_once('@'));
+        let (address, credentials) = match (parse_one(name, text), later_credentials) {
+            (parsed, None) => parsed?,
+            (Ok(parsed), Some((later, _)))
+                if parsed.1.is_some() || (later.contains(':') && !text.contains("://")) =>
+            {
+                parsed
+            }
+            (_, Some(_)) => {
+                return Err(invalid(name, "seems to have a comma in a user name or password", ESCAPE_HINT));
+            }
+        };
         match (&servers.credentials, credentials) {
             // A connection has only one set of credentials, and silently picking one would be a guess.
             (Some(first), Some(other)) if *first != other => {
-                return Err(invalid(
-                    name,
-                    "has different credentials for different servers",
-                    "use the same credentials for all of them, with --user and --password, or --creds",
-                ));
+                let hint = "use the same credentials for all of them, with --user and --password, or --creds";
+                return Err(invalid(name, "has different credentials for different servers", hint));
             }
             (None, credentials) => servers.credentials = credentials,
             (Some(_), _) => {}
@@ -64,11 +57,8 @@ pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
         return Err(invalid(name, "contains no server", HINT));
     }
     if servers.addresses.windows(2).any(|pair| pair[0].is_websocket() != pair[1].is_websocket()) {
-        return Err(invalid(
-            name,
-            "mixes WebSocket and other addresses",
-            "use ws:// or wss:// for all, or for none",
-        ));
+        let hint = "use ws:// or wss:// for all, or for none";
+        return Err(invalid(name, "mixes WebSocket and other addresses", hint));
     }
     Ok(servers)
 }
@@ -96,11 +86,8 @@ fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<UrlCredential
     // A URL's host ends at `/`, `?` or `#`, so part of the credentials would be parsed as the host.
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     if rest.rsplit_once('@').is_some_and(|(credentials, _)| credentials.contains(['/', '?', '#'])) {
-        return Err(invalid(
-            name,
-            &format!("has an unescaped /, ? or # in the credentials for {shown:?}"),
-            ESCAPE_HINT,
-        ));
+        let what = format!("has an unescaped /, ? or # in the credentials for {shown:?}");
+        return Err(invalid(name, &what, ESCAPE_HINT));
     }
     let parsed: ServerAddr = text.parse().map_err(|_| bad("which is not a valid address"))?;
     if parsed.host().is_empty() {

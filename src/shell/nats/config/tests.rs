@@ -206,7 +206,8 @@ fn loads_selected_context_or_one_given_by_name_or_path() {
 fn context_lookup_falls_back_to_passwd_home() {
     let (elsewhere, account) = (home(), home());
     context(account.path(), "one", r#"{"url": "nats://one:4222"}"#, true);
-    let env = env(elsewhere.path(), &[]).of_account(account.path());
+    let mut env = env(elsewhere.path(), &[]);
+    env.account_home = Some(account.path().to_owned());
     let config = ConnectConfig::resolve(&ConnectFlags::default(), &env).expect("a configuration");
     assert_eq!(urls(&config), ["nats://one:4222"]);
     // The contexts under HOME come first.
@@ -351,7 +352,7 @@ fn alert_connection_inherits_servers_not_credentials() {
     let config = for_alerts(&user).expect("a configuration");
     assert_eq!((urls(&config), &config.auth), (urls(&first), &password("app", "kept")));
     assert_eq!((&config.tls, config.timeout), (&first.tls, Duration::from_secs(9)));
-    assert_eq!((config.name.as_str(), config.role), ("metawatch-alerts", ConnectionRole::Alerts));
+    assert_eq!((config.name.as_str(), config.role), ("metawatch-alerts", Connection::Alerts));
 
     let elsewhere = ConnectFlags { server: some("c"), ..ConnectFlags::default() };
     let config = for_alerts(&elsewhere).expect("a configuration");

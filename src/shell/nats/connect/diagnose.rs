@@ -10,7 +10,8 @@ use async_nats::{ConnectError, ConnectErrorKind, ServerAddr, ServerError};
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::rejection::Rejection;
 use crate::base::stamp::millis;
-use crate::shell::nats::config::{Auth, ConnectConfig, ConnectionRole};
+use crate::doctor::Connection;
+use crate::shell::nats::config::{Auth, ConnectConfig};
 
 /// Explains a failed attempt to connect to `server`.
 pub(super) fn failure(
@@ -27,7 +28,7 @@ pub(super) fn is_rejection(error: &ConnectError) -> bool {
     use AlertDescription::{
         AccessDenied, BadCertificate, CertificateExpired, CertificateRequired, CertificateRevoked, UnknownCA,
     };
-    const ABOUT_OUR_CERTIFICATE: [AlertDescription; 6] = [
+    let about_ours = [
         AccessDenied,
         BadCertificate,
         CertificateExpired,
@@ -40,7 +41,7 @@ pub(super) fn is_rejection(error: &ConnectError) -> bool {
     matches!(error.kind(), ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication)
         // "Authentication Timeout" says that the connection is slow, not that the credentials are wrong.
         || chain.server.is_some_and(|text| is_auth_error(text) && !text.to_ascii_lowercase().contains("timeout"))
-        || matches!(chain.tls, Some(TlsError::AlertReceived(alert)) if ABOUT_OUR_CERTIFICATE.contains(alert))
+        || matches!(chain.tls, Some(TlsError::AlertReceived(alert)) if about_ours.contains(alert))
 }
 
 /// Whether the attempt failed because the TLS handshake or the server's `INFO` was invalid.
@@ -48,7 +49,7 @@ pub(super) fn is_invalid_data(error: &ConnectError) -> bool {
     ErrorChain::of(error).io == Some(io::ErrorKind::InvalidData)
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the kinds differ between the supported clients")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "the source of the error explains the other kinds")]
 fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error: &ConnectError) -> Failure {
     let chain = ErrorChain::of(error);
     let url = server.as_url_str();
@@ -114,12 +115,12 @@ pub(super) fn unknown_host(server: &ServerAddr, error: &io::Error) -> Failure {
 
 /// Returns the failure for rejected credentials. `server` is `None` during a reconnect, where the client's
 /// error doesn't name the server.
-pub(super) fn rejected(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole) -> Failure {
+pub(super) fn rejected(server: Option<&ServerAddr>, auth: &Auth, role: Connection) -> Failure {
     rejected_with(server, auth, role, "Authorization Violation")
 }
 
 /// Like [`rejected`], but quotes the server's `error` instead of "Authorization Violation".
-fn rejected_with(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole, error: &str) -> Failure {
+fn rejected_with(server: Option<&ServerAddr>, auth: &Auth, role: Connection, error: &str) -> Failure {
     let how_to_authenticate = format!(
         "authenticate as a user in {}, with --creds FILE, --user and --password, --nkey FILE, --token, or \
          --context NAME",
@@ -282,23 +283,14 @@ fn server_failure(server: &ServerAddr, config: &ConnectConfig, text: &str) -> Fa
     }
     // A server without TLS tries to parse the handshake as a NATS command.
     if lower.contains("unknown protocol operation") || lower.contains("parser error") {
-        return Failure::new(
-            FailureKind::Tls,
-            format!("{url}: TLS: the server returned an error: {text}"),
-            not_tls_hint(server, config),
-        );
+        let message = format!("{url}: TLS: the server returned an error: {text}");
+        return Failure::new(FailureKind::Tls, message, not_tls_hint(server, config));
     }
+    let message = format!("{url}: the server returned an error: {text}");
     if lower.contains("tls") || lower.contains("secure connection") {
-        return Failure::new(
-            FailureKind::Tls,
-            format!("{url}: the server returned an error: {text}"),
-            CA_HINT,
-        );
+        return Failure::new(FailureKind::Tls, message, CA_HINT);
     }
-    unreachable(
-        format!("{url}: the server returned an error: {text}"),
-        "check the server's log and its connection limits",
-    )
+    unreachable(message, "check the server's log and its connection limits")
 }
 
 /// Describes the port if the server's error says that it isn't the client port (nats-server 2.15,

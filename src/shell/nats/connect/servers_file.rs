@@ -19,10 +19,11 @@ use super::greeting::KnownSystem;
 use super::servers::LEARNED_MAX;
 use crate::base::failure::reason;
 use crate::base::stamp::{Stamp, between, parse_wall_ns};
+use crate::doctor::Connection;
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};
 use crate::shell::clock::Clock;
 use crate::shell::disk;
-use crate::shell::nats::config::{ConnectConfig, ConnectionRole};
+use crate::shell::nats::config::ConnectConfig;
 use crate::shell::text_file::in_background;
 
 /// The size limit for reading the file. metawatch never writes a larger one.
@@ -108,11 +109,11 @@ impl Content {
     }
 }
 
-fn path_of(state_file: &Path, role: ConnectionRole) -> PathBuf {
+fn path_of(state_file: &Path, role: Connection) -> PathBuf {
     let mut path = state_file.as_os_str().to_owned();
     path.push(match role {
-        ConnectionRole::Watching => ".servers",
-        ConnectionRole::Alerts => ".alert-servers",
+        Connection::Watching => ".servers",
+        Connection::Alerts => ".alert-servers",
     });
     path.into()
 }
@@ -174,7 +175,7 @@ mod tests {
             urls(&ServersFile::open(&config, &with_token(token)).await.unwrap().remembered.addresses)
         };
         assert!(remembered("a", "old").await.is_empty());
-        let (path, now) = (path_of(&state, ConnectionRole::Watching), Clock::new().now());
+        let (path, now) = (path_of(&state, Connection::Watching), Clock::new().now());
         let days_ago =
             |days: i64| Some(Stamp::at_wall(now.wall_ns() - days * 86_400_000_000_000, now).to_string());
         let content = Content {
