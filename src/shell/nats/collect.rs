@@ -27,15 +27,15 @@ use tokio::time::{timeout, timeout_at};
 
 pub(crate) use capture::Capture;
 pub(crate) use diagnose_access::{Access, Trouble};
-pub(crate) use transport::{Incoming, NatsTransport, Subscription, Transport};
+pub(crate) use transport::{Incoming, NatsTransport, Subscription, Transport, next_message};
 
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Epoch, EpochData, EpochInput, Plan};
 use crate::shell::clock::Clock;
-use crate::shell::nats::connect::{Link, LinkEvent};
+use crate::shell::nats::connect::LinkEvent;
 use crate::watcher::daemon::LossKind;
 use message_buffer::MessageBuffer;
-use permissions::{Permission, Permissions, SUBSCRIPTIONS};
+use permissions::{Permission, Permissions};
 use reply::InboxToken;
 
 /// The request that is broadcast in every epoch.
@@ -107,19 +107,14 @@ pub(crate) struct Collector<P = NatsTransport> {
 }
 
 impl Collector<NatsTransport> {
-    /// Creates a collector that takes over this connection.
-    pub(crate) async fn new(link: Link, clock: Clock, options: CollectorOptions) -> Self {
-        Self::on(NatsTransport::new(link), clock, options).await
-    }
-
     /// Returns the client, for publishing.
     pub(crate) fn client(&self) -> &Client {
-        self.transport.client()
+        &self.transport.link.client
     }
 
     /// Sends what is still buffered, and closes the connection.
     pub(crate) async fn close(mut self) {
-        if let Err(error) = self.transport.client().drain().await {
+        if let Err(error) = self.transport.link.client.drain().await {
             return tracing::debug!(%error, "the connection is already closed");
         }
         while !matches!(self.transport.next().await, Incoming::Link(LinkEvent::Closed)) {}
@@ -129,12 +124,10 @@ impl Collector<NatsTransport> {
 impl<P: Transport> Collector<P> {
     /// Creates a collector on any transport.
     pub(crate) async fn on(mut transport: P, clock: Clock, options: CollectorOptions) -> Self {
-        transport.listen(Subscription::Inbox).await;
-        if options.events {
-            transport.listen(Subscription::Shutdown).await;
-            transport.listen(Subscription::Lameduck).await;
-            transport.listen(Subscription::Elected).await;
-            transport.listen(Subscription::Advisories).await;
+        for subscription in Subscription::ALL {
+            if options.events || subscription == Subscription::Inbox {
+                transport.listen(subscription).await;
+            }
         }
         Self {
             transport,
@@ -164,11 +157,11 @@ impl<P: Transport> Collector<P> {
         let may_request = self.transport.connected() && self.prepare_permissions(now).await;
         let number = plan.number;
         let (learning, filters) = (plan.learning, plan.statsz_requests());
-        self.capture = Capture::of(self.transport.server_name());
+        self.capture = Capture::new(self.transport.server_name(), self.options.raw);
         let (generation, opened) = (self.transport.generation(), self.clock.now());
         let mut open = OpenEpoch { number, generation, epoch: Epoch::open(plan, opened) };
         open.epoch.receive(opened, EpochInput::ConnectedTo(&self.capture.connected_to));
-        self.deliver_backlog(&mut open);
+        self.buffer.deliver_to(&mut open.epoch, self.clock.now(), self.transport.inbox(), &mut self.capture);
         if may_request {
             self.send_requests(number, learning, filters).await;
         } else {
@@ -279,8 +272,8 @@ impl<P: Transport> Collector<P> {
 
     /// Returns why the epoch received no replies, or `None` if it received any.
     pub(crate) fn trouble(&self, gathered: &EpochData) -> Option<Trouble> {
-        let denied = |permission| self.permissions.is_denied(permission);
-        Trouble::of(gathered, denied(Permission::Jsz), denied(Permission::Inbox))
+        let [request_denied, inbox_denied] = Permission::REQUIRED.map(|it| self.permissions.is_denied(it));
+        Trouble::of(gathered, request_denied, inbox_denied)
     }
 
     /// Buffers the messages that have already arrived for the next epoch, and handles pending connection
@@ -316,13 +309,12 @@ impl<P: Transport> Collector<P> {
     /// Returns whether we have the permissions to poll. A denied permission is tried again once its retry
     /// interval has elapsed.
     async fn prepare_permissions(&mut self, now: Stamp) -> bool {
-        if !self.permissions.may_use(Permission::Jsz, now)
-            || !self.permissions.may_use(Permission::Inbox, now)
-        {
+        if !Permission::REQUIRED.into_iter().all(|permission| self.permissions.may_use(permission, now)) {
             return false;
         }
         self.permissions.try_again(Permission::Jsz);
-        for (permission, subscription) in SUBSCRIPTIONS {
+        for subscription in Subscription::ALL {
+            let permission = Permission::Subscribe(subscription);
             // The server discarded the denied subscription, so subscribe again.
             if self.permissions.is_denied(permission) && self.permissions.may_use(permission, now) {
                 self.permissions.try_again(permission);
@@ -402,9 +394,7 @@ impl<P: Transport> Collector<P> {
             Incoming::ServerEvent(message) | Incoming::Elected(message) => {
                 self.urgent = true;
                 let (subject, payload) = (message.subject.as_str(), &message.payload[..]);
-                if self.options.raw {
-                    self.capture.event(now, subject, payload);
-                }
+                self.capture.event(now, subject, payload);
                 open.epoch.receive(now, EpochInput::Event { at: now, subject, payload });
             }
             Incoming::Link(event) => {
@@ -425,8 +415,7 @@ impl<P: Transport> Collector<P> {
                     | LinkEvent::Error(_) => None,
                 };
                 self.handle_connection_event(event, now);
-                let denied = self.permissions.is_denied(Permission::Jsz)
-                    || self.permissions.is_denied(Permission::Inbox);
+                let denied = Permission::REQUIRED.into_iter().any(|it| self.permissions.is_denied(it));
                 if let Some(input) = input.or_else(|| denied.then_some(EpochInput::Denied)) {
                     open.epoch.receive(now, input);
                 }
@@ -443,28 +432,19 @@ impl<P: Transport> Collector<P> {
             (Some(InboxToken::Statsz(_)), Some(StatusCode::NO_RESPONDERS)) => return,
             (None, _) | (_, Some(_)) => EpochInput::Unexpected,
             (Some(InboxToken::Jsz(epoch)), None) => {
-                if self.options.raw && epoch == open.number {
+                if epoch == open.number {
                     self.capture.jsz(payload);
                 }
                 EpochInput::Jsz { epoch, payload }
             }
             (Some(InboxToken::Statsz(epoch)), None) => {
-                if self.options.raw && epoch == open.number {
+                if epoch == open.number {
                     self.capture.statsz(payload);
                 }
                 EpochInput::Statsz { epoch, payload }
             }
         };
         open.epoch.receive(now, input);
-    }
-
-    fn deliver_backlog(&mut self, open: &mut OpenEpoch) {
-        let (now, raw, wanted) = (self.clock.now(), &mut self.capture, self.options.raw);
-        self.buffer.deliver_to(&mut open.epoch, now, self.transport.inbox(), |at, subject, payload| {
-            if wanted {
-                raw.event(at, subject, payload);
-            }
-        });
     }
 
     /// Handles a connection event, and queues it for [`Self::take_news`] if it is relevant outside the

@@ -11,6 +11,8 @@ use std::time::Duration;
 use async_nats::{Client, ConnectOptions, ServerAddr};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::sync::{OnceCell, mpsc};
 use tokio::time::{sleep, timeout};
 
@@ -27,7 +29,6 @@ mod greeting;
 mod inbox;
 mod lookup;
 mod no_failover;
-mod port;
 mod probe;
 mod rejection;
 mod servers;
@@ -44,10 +45,9 @@ use crate::shell::clock::Clock;
 use crate::shell::nats::config::ConnectConfig;
 use advertised::InfoSource;
 use credential_source::CredentialSource;
-pub(crate) use credential_source::jwt_expiry;
-pub(crate) use credential_source::jwt_user;
+pub(crate) use credential_source::{jwt_expiry, jwt_user};
 use dial::Dialer;
-use event::{ConnectionMonitor, ConnectionState};
+use event::ConnectionState;
 pub(crate) use failover_handle::FailoverHandle;
 use lookup::{LOOKUP_MAX, look_up};
 use servers::DisconnectReason;
@@ -91,29 +91,10 @@ pub(crate) struct Link {
     /// The events of the connection; the first one is `Connected`. When nobody reads them, events are
     /// dropped.
     pub(crate) events: mpsc::Receiver<LinkEvent>,
-    state: Arc<ConnectionState>,
-    /// Lets background tasks detect when `events` is dropped.
-    sender: mpsc::Sender<LinkEvent>,
+    pub(super) state: Arc<ConnectionState>,
 }
 
 impl Link {
-    /// Records that a request was sent. If nothing is [received](Self::record_received) for a ping interval
-    /// and the connection is then lost, the server is assumed to be frozen or partitioned, and is retried
-    /// last.
-    pub(crate) fn record_request(&self) {
-        self.state.record_request();
-    }
-
-    /// Records that a message was received, which shows that the server is responsive.
-    pub(crate) fn record_received(&self) {
-        self.state.record_received();
-    }
-
-    /// Returns how many connection events were dropped because their queue was full.
-    pub(crate) fn dropped(&self) -> u64 {
-        self.state.dropped()
-    }
-
     /// Fails over from a server in lame duck mode, if another server is known. Returns whether it did.
     pub(crate) async fn leave(&self) -> bool {
         self.failover_handle().leave(DisconnectReason::LameDuck, None).await
@@ -128,7 +109,7 @@ impl Link {
         &self,
         task: impl FnOnce(FailoverHandle) -> F,
     ) {
-        let (sender, task) = (self.sender.clone(), task(self.failover_handle()));
+        let (sender, task) = (self.state.events.clone(), task(self.failover_handle()));
         tokio::spawn(async move {
             tokio::select! {
                 () = sender.closed() => {}
@@ -140,9 +121,9 @@ impl Link {
     /// Starts the background tasks of a long-lived connection. They discover new servers, fail over from a
     /// server in lame duck mode, refresh DNS names and track rejected credentials.
     pub(crate) fn start_maintenance(&self) {
-        self.spawn(|failover_handle| async move { failover_handle.maintain().await });
-        self.spawn(|failover_handle| async move { failover_handle.resolve_names().await });
-        self.spawn(|failover_handle| async move { failover_handle.track_rejection().await });
+        self.spawn(FailoverHandle::maintain);
+        self.spawn(FailoverHandle::resolve_names);
+        self.spawn(FailoverHandle::track_rejection);
     }
 }
 
@@ -158,7 +139,7 @@ pub(crate) async fn connect_subscriber(
         link.start_maintenance();
     }
     let subject = format!("{prefix}.heartbeat");
-    link.spawn(|failover_handle| async move { failover_handle.follow_heartbeats(subject).await });
+    link.spawn(|failover_handle| failover_handle.follow_heartbeats(subject));
     Ok(link)
 }
 
@@ -199,8 +180,8 @@ pub(crate) async fn connect_reporting(
                 }
                 if retry == Retry::Forever {
                     link.start_maintenance();
-                    link.spawn(|failover_handle| async move { failover_handle.warn_of_no_failover().await });
-                    link.spawn(|failover_handle| async move { failover_handle.forget_retired().await });
+                    link.spawn(FailoverHandle::warn_of_no_failover);
+                    link.spawn(FailoverHandle::forget_retired);
                 }
                 return Ok(link);
             }
@@ -294,15 +275,18 @@ async fn round_with_inbox(
     connect_timeout: ConnectTimeout,
 ) -> Result<(Link, Option<Failure>), Failure> {
     let (mut link, earlier_failure) = round(dialer, connect_timeout).await?;
-    let Some(found) = dialer.config.inbox_to_find() else { return Ok((link, earlier_failure)) };
-    let Some(needs_shipped) = inbox::needs_shipped(&mut link).await else {
-        return Ok((link, earlier_failure));
-    };
-    found.set(needs_shipped).ok();
-    if needs_shipped {
-        tracing::debug!(inbox = dialer.config.inbox(), "no permission for the default inbox; reconnecting");
-        let dialer = dialer.preferring(link.failover_handle().address());
-        link = round(&dialer, connect_timeout).await?.0;
+    if let Some(found) = dialer.config.inbox_to_find()
+        && let Some(needs_shipped) = inbox::needs_shipped(&mut link).await
+    {
+        found.set(needs_shipped).ok();
+        if needs_shipped {
+            tracing::debug!(
+                inbox = dialer.config.inbox(),
+                "no permission for the default inbox; reconnecting"
+            );
+            let dialer = dialer.preferring(link.failover_handle().address());
+            link = round(&dialer, connect_timeout).await?.0;
+        }
     }
     Ok((link, earlier_failure))
 }
@@ -372,10 +356,9 @@ async fn first_to_connect<F: Future<Output = Result<Link, Failure>>>(
         match outcome {
             Ok(link) => {
                 let overtaken = unanswered.range(..place.min(in_order.len()));
-                failures.extend(
-                    overtaken
-                        .map(|place| (all[*place].clone(), diagnose::timed_out(all[*place], head_start))),
-                );
+                for server in overtaken.map(|place| all[*place]) {
+                    failures.push((server.clone(), diagnose::timed_out(server, head_start)));
+                }
                 return Some(link);
             }
             Err(failure) => failures.push((all[place].clone(), failure)),
@@ -430,12 +413,8 @@ async fn authenticate(
         let mut dialer = dialer.clone();
         dialer.credential_source = CredentialSource { auth: other.auth.clone(), token: other.token.clone() };
         if let Ok(link) = attempt(&dialer, server, connect_timeout).await {
-            tracing::warn!(
-                hint = other.hint,
-                "{}authenticated only {}",
-                dialer.config.role.prefix(),
-                other.how
-            );
+            let prefix = dialer.config.role.prefix();
+            tracing::warn!(hint = other.hint, "{prefix}authenticated only {}", other.how);
             return Ok(link);
         }
     }
@@ -462,7 +441,7 @@ async fn attempt(
     let probing = dialer.within(connect_timeout.head_start.max(RESPONSE_TIMEOUT).min(limit));
     // Don't pass `config.preferred` on to reconnects. That address skips the check that its server belongs to
     // our system, and may later be reassigned to another system.
-    let monitor = ConnectionMonitor::new(sender.clone(), probing.preferring(None));
+    let state = Arc::new(ConnectionState::new(sender, probing.preferring(None)));
     // The client resolves the host without a timeout, and then applies one to each address (async-nats 0.53,
     // `try_connect_to_server`). Our own lookup runs concurrently, so slow DNS delays the attempt only once.
     let looked_up = OnceCell::new();
@@ -474,13 +453,13 @@ async fn attempt(
         }
     };
     let outcome = tokio::select! {
-        outcome = options(&dialer, &monitor).connect(server.clone()) => outcome,
+        outcome = options(&dialer, &state).connect(server.clone()) => outcome,
         failure = giving_up => return Err(failure),
     };
     let failure = match outcome {
         Ok(client) => {
-            monitor.begin(server);
-            return Ok(Link { client, events, state: monitor.state(), sender });
+            state.servers().begin(server);
+            return Ok(Link { client, events, state });
         }
         Err(error) => diagnose::failure(server, config, limit, &error),
     };
@@ -496,10 +475,13 @@ async fn attempt(
 
 /// Returns a failure once the connection attempt has timed out, or the port has turned out to serve HTTP.
 async fn wait_for_failure(server: &ServerAddr, addresses: &[SocketAddr], limit: Duration) -> Failure {
+    // An HTTP port also sends nothing at first. A working NATS server sends `INFO` immediately, so it never
+    // receives the HTTP request.
     let speaks_http = async {
+        sleep(limit / 2).await;
         match addresses.first().filter(|_| !server.is_websocket()) {
-            Some(address) => port::speaks_http(*address, limit / 2).await,
-            None => std::future::pending().await,
+            Some(address) if responds_with_http(*address).await.unwrap_or(false) => {}
+            Some(_) | None => std::future::pending().await,
         }
     };
     let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
@@ -507,6 +489,14 @@ async fn wait_for_failure(server: &ServerAddr, addresses: &[SocketAddr], limit: 
         Ok(()) => diagnose::http_port(server),
         Err(_) => diagnose::timed_out(server, limit),
     }
+}
+
+async fn responds_with_http(address: SocketAddr) -> std::io::Result<bool> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
+    let mut start = [0; 5];
+    stream.read_exact(&mut start).await?;
+    Ok(&start == b"HTTP/")
 }
 
 /// Returns the failure if any of a host's addresses rejects the credentials. The client reports only the
@@ -532,9 +522,9 @@ async fn rejection_at_any_address(
     None
 }
 
-fn options(dialer: &Dialer, monitor: &ConnectionMonitor) -> ConnectOptions {
+fn options(dialer: &Dialer, state: &Arc<ConnectionState>) -> ConnectOptions {
     let config = &dialer.config;
-    let (on_event, on_loss) = (monitor.clone(), monitor.clone());
+    let (on_event, on_loss) = (state.clone(), state.clone());
     dialer
         .options()
         .name(&config.name)

@@ -57,11 +57,8 @@ impl Poller {
     ) -> Self {
         let failover = Some(Failover::new(link.failover_handle()));
         let auth_required = link.client.server_info().auth_required;
-        Self {
-            failover,
-            auth_required,
-            ..Self::on(Collector::new(link, clock, options).await, config, clock)
-        }
+        let collector = Collector::on(NatsTransport::new(link), clock, options).await;
+        Self { failover, auth_required, ..Self::on(collector, config, clock) }
     }
 }
 

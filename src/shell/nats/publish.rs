@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use async_nats::Client;
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout, timeout_at};
 use tracing::{Instrument, Span};
 
@@ -60,7 +60,7 @@ pub(crate) enum PublisherReport {
 #[derive(Debug)]
 pub(crate) struct Publisher {
     orders: mpsc::Sender<Order>,
-    task: JoinHandle<()>,
+    _task: JoinSet<()>,
     lost: Arc<LossCounts>,
 }
 
@@ -95,7 +95,7 @@ impl Publisher {
             heartbeat: None,
             lost: lost.clone(),
         };
-        Self { orders, task: tokio::spawn(task.run(ordered)), lost }
+        Self { orders, _task: JoinSet::from_iter([task.run(ordered)]), lost }
     }
 
     /// Queues an instruction for the publishing task. Returns a failure report if the queue is full or
@@ -106,11 +106,8 @@ impl Publisher {
         match error.into_inner() {
             Order::Publish { batch, generation, confirm: false } => {
                 let not_accepted = batch.iter().map(|event| event.place).collect();
-                Some(DeliveryReport::Published(Published {
-                    generation,
-                    not_accepted,
-                    ..Published::default()
-                }))
+                let published = Published { generation, not_accepted, ..Published::default() };
+                Some(DeliveryReport::Published(published))
             }
             Order::Publish { generation, .. } | Order::Confirm { generation } => {
                 Some(DeliveryReport::Confirmed { generation, passed: false })
@@ -133,12 +130,6 @@ impl Publisher {
         let LossCounts { heartbeats, connection_events } = &*self.lost;
         let total = |count: &AtomicU64| count.load(Ordering::Relaxed);
         [(LossKind::Heartbeats, total(heartbeats)), (LossKind::ConnectionEvents, total(connection_events))]
-    }
-}
-
-impl Drop for Publisher {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 
@@ -330,21 +321,16 @@ impl PublishTask {
 
     async fn store(&mut self, event: Dispatched, generation: u64) {
         let Dispatched { place, outgoing } = event;
-        match self.client_of(generation) {
-            Some(client) => {
-                let span = span_of(&outgoing);
-                publish_critical(&client, &outgoing).instrument(span.clone()).await;
-                let prefix = self.prefix.clone();
-                let store =
-                    async move { (place, generation, jetstream::store(&client, &outgoing, &prefix).await) };
-                self.storing.spawn(store.instrument(span));
-            }
-            None => {
-                let reason = "not connected".to_owned();
-                let outcome = Stored::NotYet { reason, hint: String::new(), refused: false };
-                self.report(DeliveryReport::Stored { place, generation, outcome }).await;
-            }
-        }
+        let Some(client) = self.client_of(generation) else {
+            let outcome =
+                Stored::NotYet { reason: "not connected".into(), hint: String::new(), refused: false };
+            return self.report(DeliveryReport::Stored { place, generation, outcome }).await;
+        };
+        let span = span_of(&outgoing);
+        publish_critical(&client, &outgoing).instrument(span.clone()).await;
+        let prefix = self.prefix.clone();
+        let store = async move { (place, generation, jetstream::store(&client, &outgoing, &prefix).await) };
+        self.storing.spawn(store.instrument(span));
     }
 
     /// Sends the pending heartbeat once there is a connection, or drops it after [`SEND_TIMEOUT`]. The wait
@@ -383,10 +369,10 @@ impl PublishTask {
 
     /// Logs once that the server has denied the subscription to our inbox.
     fn log_inbox_denial(&mut self, subject: &str) {
-        let Some(inbox) = self.connection.inbox_prefix().filter(|inbox| subject.starts_with(inbox)) else {
-            return;
-        };
-        if !std::mem::replace(&mut self.has_logged_inbox_denial, true) {
+        if let AlertConnection::Own { inbox_prefix: inbox, .. } = &self.connection
+            && subject.starts_with(inbox)
+            && !std::mem::replace(&mut self.has_logged_inbox_denial, true)
+        {
             let hint =
                 format!("add \"{inbox}.>\" to the user's subscribe permissions, or set --alert-inbox-prefix");
             tracing::error!(subject, hint, "cannot confirm that alerts arrive, so they are sent repeatedly");

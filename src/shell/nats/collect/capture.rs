@@ -17,27 +17,29 @@ pub(crate) struct Capture {
     /// How many payloads were omitted because the capture had reached its size limit.
     pub(crate) left_out: u64,
     bytes: usize,
+    /// Whether payloads are kept at all.
+    is_recording: bool,
 }
 
 impl Capture {
-    pub(super) fn of(connected_to: String) -> Self {
-        Self { connected_to, ..Self::default() }
+    pub(super) fn new(connected_to: String, is_recording: bool) -> Self {
+        Self { connected_to, is_recording, ..Self::default() }
     }
 
     pub(super) fn jsz(&mut self, payload: &[u8]) {
-        if self.has_room(payload) {
+        if self.is_recording && self.has_room(payload) {
             self.replies.push(payload.to_vec());
         }
     }
 
     pub(super) fn statsz(&mut self, payload: &[u8]) {
-        if self.has_room(payload) {
+        if self.is_recording && self.has_room(payload) {
             self.statsz.push(payload.to_vec());
         }
     }
 
     pub(super) fn event(&mut self, at: Stamp, subject: &str, payload: &[u8]) {
-        if self.has_room(payload) {
+        if self.is_recording && self.has_room(payload) {
             self.events.push((at, subject.to_owned(), payload.to_vec()));
         }
     }

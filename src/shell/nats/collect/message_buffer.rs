@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_nats::Message;
 
+use super::capture::Capture;
 use super::reply::{self, InboxToken};
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Epoch, EpochInput};
@@ -112,18 +113,12 @@ impl MessageBuffer {
         }
     }
 
-    /// Empties the buffer into an epoch, and calls `on_event` for each server event.
-    pub(super) fn deliver_to(
-        &mut self,
-        epoch: &mut Epoch,
-        now: Stamp,
-        inbox: &str,
-        mut on_event: impl FnMut(Stamp, &str, &[u8]),
-    ) {
+    /// Empties the buffer into an epoch, and adds the server events to `capture`.
+    pub(super) fn deliver_to(&mut self, epoch: &mut Epoch, now: Stamp, inbox: &str, capture: &mut Capture) {
         for BufferedMessage { at, kind, subject, payload } in self.messages.drain(..) {
             let payload = &payload[..];
             let input = if kind != MessageKind::Reply {
-                on_event(at, &subject, payload);
+                capture.event(at, &subject, payload);
                 EpochInput::Event { at, subject: &subject, payload }
             } else {
                 match reply::token(&subject, inbox) {

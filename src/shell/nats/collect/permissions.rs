@@ -19,39 +19,24 @@ const OPTIONAL_RETRY_AFTER: Duration = Duration::from_secs(600);
 pub(super) enum Permission {
     /// To publish the `JSZ` request.
     Jsz,
-    /// To subscribe to the inbox on which the servers reply.
-    Inbox,
     /// To request `STATSZ` from the connected server.
     OwnStatsz,
     /// To request `STATSZ` from all servers.
     PingStatsz,
-    /// To subscribe to shutdown events.
-    Shutdown,
-    /// To subscribe to lame duck events.
-    Lameduck,
-    /// To subscribe to leader election advisories.
-    Elected,
-    /// To subscribe to the servers' storage and membership advisories.
-    Advisories,
+    /// To subscribe to the replies, or to one kind of server event.
+    Subscribe(Subscription),
 }
 
-/// The permission that each subscription needs.
-pub(super) const SUBSCRIPTIONS: [(Permission, Subscription); 5] = [
-    (Permission::Inbox, Subscription::Inbox),
-    (Permission::Shutdown, Subscription::Shutdown),
-    (Permission::Lameduck, Subscription::Lameduck),
-    (Permission::Elected, Subscription::Elected),
-    (Permission::Advisories, Subscription::Advisories),
-];
-
 impl Permission {
+    /// The permissions without which polling is impossible: for the request, and for its replies.
+    pub(super) const REQUIRED: [Self; 2] = [Self::Jsz, Self::Subscribe(Subscription::Inbox)];
+
     /// Returns the permission for a denied subject, or `None` if the collector doesn't use that subject.
     pub(super) fn of(operation: Operation, subject: &str, inbox: &str) -> Option<Self> {
         match operation {
-            Operation::Subscribe => SUBSCRIPTIONS
-                .into_iter()
-                .find(|(_, subscription)| subscription.subject(inbox) == subject)
-                .map(|(permission, _)| permission),
+            Operation::Subscribe => {
+                Subscription::ALL.into_iter().find(|it| it.subject(inbox) == subject).map(Self::Subscribe)
+            }
             // The server may also deny a request because of its reply subject.
             Operation::Publish if subject == PING_JSZ || subject.starts_with(inbox) => Some(Self::Jsz),
             Operation::Publish if subject == PING_STATSZ => Some(Self::PingStatsz),
@@ -60,11 +45,6 @@ impl Permission {
             }
             Operation::Publish => None,
         }
-    }
-
-    /// Whether polling is impossible without this permission.
-    pub(super) fn is_required(self) -> bool {
-        matches!(self, Self::Jsz | Self::Inbox)
     }
 }
 
@@ -83,19 +63,14 @@ impl Permissions {
         // Related permissions share one log message, because they are normally granted together.
         let log_key = match permission {
             Permission::OwnStatsz => Permission::PingStatsz,
-            Permission::Lameduck => Permission::Shutdown,
-            Permission::Jsz
-            | Permission::Inbox
-            | Permission::PingStatsz
-            | Permission::Shutdown
-            | Permission::Elected
-            | Permission::Advisories => permission,
+            Permission::Subscribe(Subscription::Lameduck) => Permission::Subscribe(Subscription::Shutdown),
+            Permission::Jsz | Permission::PingStatsz | Permission::Subscribe(_) => permission,
         };
-        if permission.is_required() || !self.logged.insert(log_key) {
+        if !self.logged.insert(log_key) {
             return;
         }
         match permission {
-            Permission::Shutdown | Permission::Lameduck => tracing::warn!(
+            Permission::Subscribe(Subscription::Shutdown | Subscription::Lameduck) => tracing::warn!(
                 subject,
                 hint = "allow the user to subscribe to \"$SYS.SERVER.*.SHUTDOWN\" and \"$SYS.SERVER.*.LAMEDUCK\"",
                 "no permission for shutdown and lame duck events, so a shutdown will be detected at the \
@@ -107,20 +82,23 @@ impl Permissions {
                 "no permission to request STATSZ, so a crash will page after about 5 s instead of 3 s, \
                  a lost leader will be detected later, and a hung disk may page nobody",
             ),
-            Permission::Advisories => tracing::info!(
+            Permission::Subscribe(Subscription::Advisories) => tracing::info!(
                 subject,
                 hint = "allow the user to subscribe to \"$JS.EVENT.ADVISORY.SERVER.*\"",
                 "no permission for the servers' advisories (full disk, removed peer), so if a full disk \
                  disables JetStream, the alert will take about 4 s and will not name the stream",
             ),
-            Permission::Elected => tracing::debug!(subject, "no permission for election events"),
-            Permission::Jsz | Permission::Inbox => {}
+            Permission::Subscribe(Subscription::Elected) => {
+                tracing::debug!(subject, "no permission for election events")
+            }
+            Permission::Jsz | Permission::Subscribe(Subscription::Inbox) => {}
         }
     }
 
     /// Whether the permission was never denied, or is due for a retry.
     pub(super) fn may_use(&self, permission: Permission, now: Stamp) -> bool {
-        let again = if permission.is_required() { REQUIRED_RETRY_AFTER } else { OPTIONAL_RETRY_AFTER };
+        let is_required = Permission::REQUIRED.contains(&permission);
+        let again = if is_required { REQUIRED_RETRY_AFTER } else { OPTIONAL_RETRY_AFTER };
         self.denied.get(&permission).is_none_or(|denied| now.since(*denied) >= again)
     }
 
@@ -153,10 +131,22 @@ mod tests {
             (Operation::Publish, "$SYS.REQ.SERVER.PING.STATSZ", Some(Permission::PingStatsz)),
             (Operation::Publish, "$SYS.REQ.SERVER.NABC.STATSZ", Some(Permission::OwnStatsz)),
             (Operation::Publish, "metawatch.heartbeat", None),
-            (Operation::Subscribe, "_INBOX.m.abc.*.*", Some(Permission::Inbox)),
-            (Operation::Subscribe, "$SYS.SERVER.*.SHUTDOWN", Some(Permission::Shutdown)),
-            (Operation::Subscribe, "$SYS.SERVER.*.LAMEDUCK", Some(Permission::Lameduck)),
-            (Operation::Subscribe, "$JS.EVENT.ADVISORY.SERVER.*", Some(Permission::Advisories)),
+            (Operation::Subscribe, "_INBOX.m.abc.*.*", Some(Permission::Subscribe(Subscription::Inbox))),
+            (
+                Operation::Subscribe,
+                "$SYS.SERVER.*.SHUTDOWN",
+                Some(Permission::Subscribe(Subscription::Shutdown)),
+            ),
+            (
+                Operation::Subscribe,
+                "$SYS.SERVER.*.LAMEDUCK",
+                Some(Permission::Subscribe(Subscription::Lameduck)),
+            ),
+            (
+                Operation::Subscribe,
+                "$JS.EVENT.ADVISORY.SERVER.*",
+                Some(Permission::Subscribe(Subscription::Advisories)),
+            ),
             (Operation::Subscribe, "metawatch.view", None),
         ] {
             assert_eq!(of(operation, subject), permission, "{subject}");

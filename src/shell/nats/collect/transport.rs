@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::atomic::Ordering;
 
 use async_nats::connection::State;
-use async_nats::{Client, Message, Subscriber};
+use async_nats::{Message, Subscriber};
 use futures_util::{FutureExt, StreamExt};
 use tokio::task::coop::unconstrained;
 
@@ -68,50 +68,35 @@ pub(crate) trait Transport {
 /// The transport over a NATS connection.
 #[derive(Debug)]
 pub(crate) struct NatsTransport {
-    link: Link,
+    pub(super) link: Link,
     inbox: String,
-    replies: Option<Subscriber>,
-    shutdowns: Option<Subscriber>,
-    lameducks: Option<Subscriber>,
-    elections: Option<Subscriber>,
-    advisories: Option<Subscriber>,
+    /// One entry for each of [`Subscription::ALL`].
+    subscribers: [Option<Subscriber>; 5],
 }
 
 impl NatsTransport {
     /// Takes over the connection. It has no subscriptions yet.
     pub(crate) fn new(link: Link) -> Self {
         let inbox = link.client.new_inbox();
-        Self {
-            link,
-            inbox,
-            replies: None,
-            shutdowns: None,
-            lameducks: None,
-            elections: None,
-            advisories: None,
-        }
-    }
-
-    /// Returns the client, for publishing.
-    pub(crate) fn client(&self) -> &Client {
-        &self.link.client
+        Self { link, inbox, subscribers: Default::default() }
     }
 }
 
 impl Transport for NatsTransport {
     async fn next(&mut self) -> Incoming {
+        let [replies, shutdowns, lameducks, elections, advisories] = &mut self.subscribers;
         let incoming = tokio::select! {
             // Handle connection events first, because a disconnect or a permission denial changes how the
             // collector interprets the messages that follow.
             biased;
             Some(event) = self.link.events.recv() => return Incoming::Link(event),
-            message = next_message(&mut self.replies) => Incoming::Reply(message),
-            message = next_message(&mut self.shutdowns) => Incoming::ServerEvent(message),
-            message = next_message(&mut self.lameducks) => Incoming::ServerEvent(message),
-            message = next_message(&mut self.advisories) => Incoming::ServerEvent(message),
-            message = next_message(&mut self.elections) => Incoming::Elected(message),
+            message = next_message(replies) => Incoming::Reply(message),
+            message = next_message(shutdowns) => Incoming::ServerEvent(message),
+            message = next_message(lameducks) => Incoming::ServerEvent(message),
+            message = next_message(advisories) => Incoming::ServerEvent(message),
+            message = next_message(elections) => Incoming::Elected(message),
         };
-        self.link.record_received();
+        self.link.state.record_received();
         incoming
     }
 
@@ -121,36 +106,24 @@ impl Transport for NatsTransport {
         }
         // Fast path for replies, which arrive in thousands: skip the other subscriptions, and bypass tokio's
         // cooperative budget. Otherwise the client would read replies faster than this task handles them.
-        let reply =
-            self.replies.as_mut().and_then(|replies| unconstrained(replies.next()).now_or_never().flatten());
+        let replies = self.subscribers[Subscription::Inbox as usize].as_mut();
+        let reply = replies.and_then(|replies| unconstrained(replies.next()).now_or_never().flatten());
         let Some(message) = reply else { return self.next().now_or_never() };
-        self.link.record_received();
+        self.link.state.record_received();
         Some(Incoming::Reply(message))
     }
 
     async fn ask(&mut self, subject: &str, payload: &str, reply: String) -> bool {
-        self.link.record_request();
+        self.link.state.record_request();
         let sent =
             self.link.client.publish_with_reply(subject.to_owned(), reply, payload.to_owned().into()).await;
         sent.inspect_err(|error| tracing::debug!(%error, subject, "a request could not be sent")).is_ok()
     }
 
     async fn listen(&mut self, subscription: Subscription) {
-        let subject = subscription.subject(&self.inbox);
-        let subscriber = match self.link.client.subscribe(subject).await {
-            Ok(subscriber) => Some(subscriber),
-            Err(error) => {
-                tracing::warn!(%error, ?subscription, "cannot subscribe");
-                None
-            }
-        };
-        match subscription {
-            Subscription::Inbox => self.replies = subscriber,
-            Subscription::Shutdown => self.shutdowns = subscriber,
-            Subscription::Lameduck => self.lameducks = subscriber,
-            Subscription::Elected => self.elections = subscriber,
-            Subscription::Advisories => self.advisories = subscriber,
-        }
+        let subscribed = self.link.client.subscribe(subscription.subject(&self.inbox)).await;
+        self.subscribers[subscription as usize] =
+            subscribed.inspect_err(|error| tracing::warn!(%error, ?subscription, "cannot subscribe")).ok();
     }
 
     async fn leave(&mut self) -> bool {
@@ -158,7 +131,7 @@ impl Transport for NatsTransport {
     }
 
     fn dropped(&self) -> u64 {
-        self.link.dropped()
+        self.link.state.dropped()
     }
 
     fn connected(&self) -> bool {
@@ -183,6 +156,10 @@ impl Transport for NatsTransport {
 }
 
 impl Subscription {
+    /// The variants, in the order of their declaration.
+    pub(super) const ALL: [Self; 5] =
+        [Self::Inbox, Self::Shutdown, Self::Lameduck, Self::Elected, Self::Advisories];
+
     /// Returns the subject to subscribe to.
     pub(super) fn subject(self, inbox: &str) -> String {
         match self {
@@ -196,7 +173,7 @@ impl Subscription {
 }
 
 /// Returns the next message. Waits forever without a subscription, or when the client has ended.
-async fn next_message(subscriber: &mut Option<Subscriber>) -> Message {
+pub(crate) async fn next_message(subscriber: &mut Option<Subscriber>) -> Message {
     if let Some(subscriber) = subscriber
         && let Some(message) = subscriber.next().await
     {

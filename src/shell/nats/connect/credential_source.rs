@@ -24,7 +24,7 @@ pub(super) struct CredentialSource {
 
 /// The loaded credentials for one connect.
 #[derive(Default)]
-struct Credentials {
+pub(super) struct Credentials {
     user: Option<String>,
     password: Option<String>,
     token: Option<String>,
@@ -36,11 +36,6 @@ struct Credentials {
 impl CredentialSource {
     fn of(auth: Auth) -> Self {
         Self { auth, token: None }
-    }
-
-    /// Checks that the credentials' files exist and have valid contents.
-    pub(super) async fn check(&self) -> Result<(), Failure> {
-        self.credentials().await.map(drop)
     }
 
     /// Adds a likely cause to an authentication failure: an expired JWT, or a secret file that is empty or
@@ -102,29 +97,17 @@ impl CredentialSource {
         Ok(auth)
     }
 
-    async fn credentials(&self) -> Result<Credentials, Failure> {
-        let mut credentials = self.primary_credentials().await?;
-        if let Some(token) = &self.token {
-            credentials.token = Some(line("the token", token).await?);
-        }
-        Ok(credentials)
-    }
-
-    async fn primary_credentials(&self) -> Result<Credentials, Failure> {
+    /// Loads the credentials. Fails unless their files exist and have valid contents.
+    pub(super) async fn credentials(&self) -> Result<Credentials, Failure> {
+        let mut loaded = Credentials::default();
         match &self.auth {
-            Auth::Nothing => Ok(Credentials::default()),
-            Auth::Token(token) => {
-                Ok(Credentials { token: Some(line("the token", token).await?), ..Credentials::default() })
+            Auth::Nothing => {}
+            Auth::Token(token) => loaded.token = Some(line("the token", token).await?),
+            Auth::Password { user, password } => {
+                loaded.user = Some(line("the user name", user).await?);
+                loaded.password = Some(line("the password", password).await?);
             }
-            Auth::Password { user, password } => Ok(Credentials {
-                user: Some(line("the user name", user).await?),
-                password: Some(line("the password", password).await?),
-                ..Credentials::default()
-            }),
-            Auth::Nkey(source) => Ok(Credentials {
-                pair: Some(seed_of("the NKey seed", source).await?),
-                ..Credentials::default()
-            }),
+            Auth::Nkey(source) => loaded.pair = Some(seed_of("the NKey seed", source).await?),
             Auth::Creds(source) => {
                 let text = read("the credentials", source).await?;
                 let place = place("the credentials", source);
@@ -139,29 +122,28 @@ impl CredentialSource {
                     block(text.expose(), "NATS USER JWT").ok_or_else(|| no_block(&place, "user JWT"))?;
                 let seed =
                     block(text.expose(), "USER NKEY SEED").ok_or_else(|| no_block(&place, "NKey seed"))?;
-                Ok(Credentials {
-                    jwt: Some(jwt.to_owned()),
-                    pair: Some(pair(seed, &place)?),
-                    ..Credentials::default()
-                })
+                (loaded.jwt, loaded.pair) = (Some(jwt.to_owned()), Some(pair(seed, &place)?));
             }
             Auth::Jwt { jwt, seed } => {
                 let text = read("the user JWT", jwt).await?;
                 let jwt = block(text.expose(), "NATS USER JWT").unwrap_or_else(|| text.expose().trim());
-                let pair = match seed {
-                    Some(seed) => Some(seed_of("the user seed", seed).await?),
-                    None => None,
-                };
-                Ok(Credentials { jwt: Some(jwt.to_owned()), pair, ..Credentials::default() })
+                loaded.jwt = Some(jwt.to_owned());
+                if let Some(seed) = seed {
+                    loaded.pair = Some(seed_of("the user seed", seed).await?);
+                }
             }
         }
+        if let Some(token) = &self.token {
+            loaded.token = Some(line("the token", token).await?);
+        }
+        Ok(loaded)
     }
 }
 
-/// Returns the user that a JWT identifies, or `None` for other kinds of credentials.
-pub(crate) async fn jwt_user(auth: &Auth) -> Option<JwtUser> {
-    let credentials = CredentialSource::of(auth.clone()).credentials().await.ok()?;
-    claims(&credentials.jwt?)
+/// Decodes the claims of the user JWT, or returns `None` for other kinds of credentials.
+async fn claims<T: serde::de::DeserializeOwned>(auth: &Auth) -> Option<T> {
+    let jwt = CredentialSource::of(auth.clone()).credentials().await.ok()?.jwt?;
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(jwt.split('.').nth(1)?).ok()?).ok()
 }
 
 /// Returns the expiry of the user JWT, or `None` for other kinds of credentials.
@@ -171,16 +153,12 @@ pub(crate) async fn jwt_expiry(auth: &Auth) -> Option<JwtExpiry> {
         #[serde(default)]
         exp: u64,
     }
-    let jwt = CredentialSource::of(auth.clone()).credentials().await.ok()?.jwt?;
-    let Claims { exp } = payload(&jwt)?;
+    let Claims { exp } = claims(auth).await?;
     Some(if exp == 0 { JwtExpiry::Never } else { JwtExpiry::At(exp) })
 }
 
-fn payload<T: serde::de::DeserializeOwned>(jwt: &str) -> Option<T> {
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(jwt.split('.').nth(1)?).ok()?).ok()
-}
-
-fn claims(jwt: &str) -> Option<JwtUser> {
+/// Returns the user that a JWT identifies, or `None` for other kinds of credentials.
+pub(crate) async fn jwt_user(auth: &Auth) -> Option<JwtUser> {
     #[derive(Deserialize)]
     struct Claims {
         name: String,
@@ -192,7 +170,7 @@ fn claims(jwt: &str) -> Option<JwtUser> {
     struct Nats {
         issuer_account: Option<String>,
     }
-    let Claims { name, issuer, nats } = payload(jwt)?;
+    let Claims { name, issuer, nats } = claims(auth).await?;
     // Prefer `issuer_account`, because the JWT's issuer may be a signing key instead of the account itself.
     let account = nats.issuer_account.filter(|account| !account.is_empty()).unwrap_or(issuer);
     // The name and the account appear in a suggested shell command, so allow only safe characters.
@@ -276,7 +254,7 @@ mod tests {
     }
 
     async fn checked(auth: Auth) -> Result<(), Failure> {
-        CredentialSource::of(auth).check().await
+        CredentialSource::of(auth).credentials().await.map(drop)
     }
 
     #[tokio::test]

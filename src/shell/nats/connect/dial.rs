@@ -43,7 +43,7 @@ impl Dialer {
     pub(super) async fn new(config: &ConnectConfig) -> Result<Self, Failure> {
         let tls_policy = Arc::new(TlsPolicy::new(tls::load(&config.tls).await?, &config.servers));
         let credential_source = CredentialSource { auth: config.auth.clone(), token: config.token.clone() };
-        credential_source.check().await?;
+        credential_source.credentials().await?;
         let mut builtin_tls = false;
         if config.tls.ca.is_some()
             && let Ok(system) = spawn_blocking(rustls_native_certs::load_native_certs).await
@@ -122,12 +122,9 @@ impl Dialer {
     async fn read_greeting(&self, server: &ServerAddr) -> Result<ServerInfo, ConnectError> {
         let mut error = ConnectErrorKind::Dns.into();
         for address in look_up(server).await.map_err(|_| ConnectErrorKind::Dns)? {
-            error = match timeout(
-                self.limit,
-                Discovery::greet(&self.config, &self.tls_policy, server, &[address]),
-            )
-            .await
-            {
+            let addresses = [address];
+            let greeting = Discovery::greet(&self.config, &self.tls_policy, server, &addresses);
+            error = match timeout(self.limit, greeting).await {
                 Ok(Ok((_, greeting))) => return Ok(greeting),
                 Ok(Err(error)) => error.into(),
                 Err(_) => ConnectErrorKind::TimedOut.into(),

@@ -17,7 +17,6 @@ use super::dial::Dialer;
 use super::servers::{Candidate, DisconnectReason, LostConnection, ServerPool};
 use super::{RESPONSE_TIMEOUT, diagnose};
 use crate::base::rejection::Rejection;
-use crate::shell::nats::config::ConnectionRole;
 
 /// Something that happened to the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,18 +59,12 @@ const FAILURES_BEFORE_LOGGING: usize = 7;
 /// The capacity of the channel that broadcasts the subjects of permissions violations.
 const DENIALS_MAX: usize = 16;
 
-/// Receives the client's connection events and passes them on, chooses the next server after a loss, and logs
-/// once per outage what is wrong.
-#[derive(Clone, Debug)]
-pub(super) struct ConnectionMonitor {
-    sender: mpsc::Sender<LinkEvent>,
-    role: ConnectionRole,
-    state: Arc<ConnectionState>,
-}
-
-/// The state of the connection, shared by its owner and the callbacks of the client.
+/// The state of a connection, shared by its owner and the callbacks of the client. It passes on the client's
+/// connection events, chooses the next server after a loss, and logs once per outage what is wrong.
 #[derive(Debug)]
-pub(super) struct ConnectionState {
+pub(crate) struct ConnectionState {
+    /// The sender of the connection's events, with which background tasks also detect that it was dropped.
+    pub(super) events: mpsc::Sender<LinkEvent>,
     /// Whether the last reconnect failed to authenticate.
     rejected: AtomicBool,
     /// Whether all servers or only some reject our credentials. Cleared by a successful connection.
@@ -96,8 +89,9 @@ pub(super) struct ConnectionState {
 }
 
 impl ConnectionState {
-    fn new(dialer: Dialer) -> Self {
+    pub(super) fn new(events: mpsc::Sender<LinkEvent>, dialer: Dialer) -> Self {
         Self {
+            events,
             rejected: AtomicBool::new(false),
             rejection: watch::Sender::new(None),
             reconnect_failed: Notify::new(),
@@ -112,14 +106,16 @@ impl ConnectionState {
         }
     }
 
-    /// Records that a request was sent.
+    /// Records that a request was sent. If nothing is [received](Self::record_received) for a ping interval
+    /// and the connection is then lost, the server is assumed to be frozen or partitioned, and is retried
+    /// last.
     #[expect(clippy::disallowed_methods, reason = "a timer of the shell, not a time of the core")]
-    pub(super) fn record_request(&self) {
+    pub(crate) fn record_request(&self) {
         self.unanswered().get_or_insert_with(Instant::now);
     }
 
     /// Records that a message was received, which shows that the server is responsive.
-    pub(super) fn record_received(&self) {
+    pub(crate) fn record_received(&self) {
         *self.unanswered() = None;
     }
 
@@ -128,7 +124,7 @@ impl ConnectionState {
     }
 
     /// Returns how many connection events were dropped because their queue was full.
-    pub(super) fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
@@ -143,66 +139,34 @@ impl ConnectionState {
         let unanswered = self.unanswered().take().is_some_and(|since| since.elapsed() >= reply_timeout);
         if unanswered { DisconnectReason::Silent } else { DisconnectReason::Closed }
     }
-}
-
-impl ConnectionMonitor {
-    pub(super) fn new(sender: mpsc::Sender<LinkEvent>, dialer: Dialer) -> Self {
-        Self { sender, role: dialer.config.role, state: Arc::new(ConnectionState::new(dialer)) }
-    }
-
-    pub(super) fn state(&self) -> Arc<ConnectionState> {
-        Arc::clone(&self.state)
-    }
-
-    /// Records the server of the first connection.
-    pub(super) fn begin(&self, server: &ServerAddr) {
-        self.state.servers().begin(server);
-    }
 
     /// Handles an event of the client.
     pub(super) fn receive(&self, event: Event) {
-        let (state, prefix) = (&self.state, self.role.prefix());
+        let role = self.dialer.config.role;
+        let prefix = role.prefix();
         if matches!(event, Event::Connected | Event::Disconnected | Event::LameDuckMode) {
-            state.lame_duck.send_replace(event == Event::LameDuckMode);
+            self.lame_duck.send_replace(event == Event::LameDuckMode);
         }
         match &event {
             Event::Connected => {
-                state.rejected.store(false, Ordering::Relaxed);
-                state.has_logged_failure.store(false, Ordering::Relaxed);
-                state.rejection.send_if_modified(|rejection| rejection.take().is_some());
-                state.reconnected.notify_waiters();
-                let mut servers = state.servers();
-                if let Some(found) = servers.found() {
-                    let to = servers.current().map(url);
-                    match found.unlogged {
-                        Some(LostConnection {
-                            reason: disconnect @ DisconnectReason::Failback,
-                            server,
-                            ..
-                        }) => {
-                            let reason = disconnect.reason();
-                            tracing::info!(left = server, to, "{prefix}switched back because {reason}");
-                        }
-                        Some(LostConnection { reason: disconnect, server, address }) => {
-                            let (reason, what) = (disconnect.reason(), disconnect.what());
-                            tracing::warn!(server, address, reason, to, "{prefix}{what}; reconnected");
-                        }
-                        None => tracing::info!(to, "{prefix}reconnected"),
-                    }
-                }
+                self.rejected.store(false, Ordering::Relaxed);
+                self.has_logged_failure.store(false, Ordering::Relaxed);
+                self.rejection.send_if_modified(|rejection| rejection.take().is_some());
+                self.reconnected.notify_waiters();
+                self.log_reconnect();
             }
             // The client reports a failed reconnect attempt as this generic error.
             Event::ClientError(ClientError::Other(text)) => {
-                state.rejected.store(is_auth_failure(text), Ordering::Relaxed);
+                self.rejected.store(is_auth_failure(text), Ordering::Relaxed);
                 if is_auth_failure(text) {
-                    state.reconnect_failed.notify_one();
+                    self.reconnect_failed.notify_one();
                 }
             }
             // The server no longer accepts our credentials. Don't log an error yet, because the reconnect may
             // find a renewed credentials file.
-            Event::ServerError(ServerError::AuthorizationViolation) => state.servers().credentials_expired(),
+            Event::ServerError(ServerError::AuthorizationViolation) => self.servers().credentials_expired(),
             Event::ServerError(ServerError::Other(text)) if diagnose::is_auth_error(text) => {
-                state.servers().credentials_expired();
+                self.servers().credentials_expired();
             }
             // A disconnect isn't logged here, but with its reason during the reconnect.
             Event::Disconnected
@@ -217,8 +181,8 @@ impl ConnectionMonitor {
         // instead.
         let rejected = matches!(&event, Event::ClientError(ClientError::Other(text)) if is_auth_failure(text) && !is_signing_failure(text));
         let Some(event) = translate(event) else { return };
-        if rejected && !self.state.has_logged_failure.swap(true, Ordering::Relaxed) {
-            let (credential_source, role) = (state.dialer.credential_source.clone(), self.role);
+        if rejected && !self.has_logged_failure.swap(true, Ordering::Relaxed) {
+            let credential_source = self.dialer.credential_source.clone();
             tokio::spawn(async move {
                 let failure = role.word(
                     credential_source.explain(diagnose::rejected(None, &credential_source.auth, role)).await,
@@ -228,13 +192,13 @@ impl ConnectionMonitor {
         }
         tracing::debug!(?event, "connection");
         if let LinkEvent::PermissionDenied { subject, .. } = &event {
-            state.denials.send(subject.clone()).ok();
+            self.denials.send(subject.clone()).ok();
         }
         // Reserve a quarter of the queue for one-off events, so that a flood of errors can't displace a
         // disconnect. Never block, because there may be no reader.
-        let full = self.sender.capacity() <= self.sender.max_capacity() / 4;
-        if (full && event.is_noise()) || self.sender.try_send(event).is_err() {
-            self.state.dropped.fetch_add(1, Ordering::Relaxed);
+        let full = self.events.capacity() <= self.events.max_capacity() / 4;
+        if (full && event.is_noise()) || self.events.try_send(event).is_err() {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -242,19 +206,19 @@ impl ConnectionMonitor {
     /// the previous server. Returns `None` before the first connection, which lets the client choose.
     ///
     /// This callback is the only place where we learn of a disconnect immediately, and why reconnects fail.
-    pub(super) async fn choose(self, mut known: Vec<Server>, last: ServerInfo) -> Option<ReconnectToServer> {
-        let state = &self.state;
+    pub(super) async fn choose(
+        self: Arc<Self>,
+        mut known: Vec<Server>,
+        last: ServerInfo,
+    ) -> Option<ReconnectToServer> {
         let (tries, last_tried, failures) = {
-            let mut servers = state.servers();
-            let last_tried = servers.current()?.clone();
-            servers.lost(state.take_disconnect_reason(), &last.server_name);
-            let fallbacks = state.dialer.resolved.addresses_except(&servers.pool());
+            let mut servers = self.servers();
+            let last_tried = servers.current.clone()?;
+            servers.lost(self.take_disconnect_reason(), &last.server_name);
+            let fallbacks = self.dialer.resolved.addresses_except(&servers.pool());
             known.retain(|server| !fallbacks.contains(&server.addr));
-            (
-                servers.next(&known, state.rejected.load(Ordering::Relaxed))?,
-                last_tried,
-                servers.failed_attempts(),
-            )
+            let tries = servers.next(&known, self.rejected.load(Ordering::Relaxed))?;
+            (tries, last_tried, servers.failed_attempts())
         };
         if failures > 0 {
             self.log_loss();
@@ -262,19 +226,19 @@ impl ConnectionMonitor {
             self.log_failure(&last_tried, failures, error.unwrap_or("unknown"));
         }
         let (server, addr) = self.first_to_respond(tries).await?;
-        state.servers().begin(&server);
+        self.servers().begin(&server);
         Some(ReconnectToServer { addr, delay: Some(Duration::ZERO) })
     }
 
     /// Tests the servers in parallel, whereas the client would wait for each frozen or unreachable server in
     /// turn. Returns the first server that responds, and the address that reached it.
-    async fn first_to_respond(&self, tries: Vec<Candidate>) -> Option<(ServerAddr, ServerAddr)> {
+    async fn first_to_respond(self: &Arc<Self>, tries: Vec<Candidate>) -> Option<(ServerAddr, ServerAddr)> {
         let mut probes = JoinSet::new();
         for Candidate { server, after, needs_test } in tries {
             let this = self.clone();
             probes.spawn(async move {
                 sleep(after).await;
-                let dialer = &this.state.dialer;
+                let dialer = &this.dialer;
                 if !needs_test {
                     dialer.renew().await;
                     let address = dialer.fallback(&server).await.unwrap_or_else(|| server.clone());
@@ -297,11 +261,29 @@ impl ConnectionMonitor {
         }
     }
 
+    fn log_reconnect(&self) {
+        let mut servers = self.servers();
+        let unlogged = servers.take_unlogged();
+        if !servers.found() {
+            return;
+        }
+        let (prefix, to) =
+            (self.dialer.config.role.prefix(), servers.current.as_ref().map(ServerAddr::as_url_str));
+        let Some(LostConnection { reason: disconnect, server, address }) = unlogged else {
+            return tracing::info!(to, "{prefix}reconnected");
+        };
+        let (reason, what) = (disconnect.reason(), disconnect.what());
+        if disconnect == DisconnectReason::Failback {
+            tracing::info!(left = server, to, "{prefix}switched back because {reason}");
+        } else {
+            tracing::warn!(server, address, reason, to, "{prefix}{what}; reconnected");
+        }
+    }
+
     fn log_loss(&self) {
-        if let Some(LostConnection { reason: disconnect, server, address }) =
-            self.state.servers().take_unlogged()
-        {
-            let (prefix, reason, what) = (self.role.prefix(), disconnect.reason(), disconnect.what());
+        if let Some(LostConnection { reason: disconnect, server, address }) = self.servers().take_unlogged() {
+            let (prefix, reason, what) =
+                (self.dialer.config.role.prefix(), disconnect.reason(), disconnect.what());
             tracing::warn!(server, address, reason, "{prefix}{what}; reconnecting");
         }
     }
@@ -312,17 +294,14 @@ impl ConnectionMonitor {
         }
         // Trigger a check for rejected credentials, because the client reports a rejected TLS certificate as
         // an ordinary connection failure.
-        self.state.reconnect_failed.notify_one();
-        if !self.state.has_logged_failure.swap(true, Ordering::Relaxed) {
+        self.reconnect_failed.notify_one();
+        if !self.has_logged_failure.swap(true, Ordering::Relaxed) {
             // The client appends advice to call a method such as `tls_optional()`, which our users cannot follow.
             let reason = reason.split_once("; tls_").map_or(reason, |(reason, _)| reason);
-            tracing::warn!(server = url(server), reason, "{}still not connected", self.role.prefix());
+            let prefix = self.dialer.config.role.prefix();
+            tracing::warn!(server = server.as_url_str(), reason, "{prefix}still not connected");
         }
     }
-}
-
-fn url(server: &ServerAddr) -> String {
-    server.as_url_str().to_owned()
 }
 
 /// Whether this client error means that a reconnect failed to authenticate.
@@ -429,7 +408,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn server_counts_as_frozen_only_if_reply_is_overdue() {
-        let state = ConnectionState::new(dialer().await);
+        let state = ConnectionState::new(mpsc::channel(1).0, dialer().await);
         state.record_request();
         assert_eq!(state.take_disconnect_reason(), DisconnectReason::Closed);
         state.record_request();
@@ -446,17 +425,17 @@ mod tests {
     #[tokio::test]
     async fn disconnect_event_survives_flood_of_slow_consumer_events() {
         let (sender, mut events) = mpsc::channel(8);
-        let monitor = ConnectionMonitor::new(sender, dialer().await);
+        let state = ConnectionState::new(sender, dialer().await);
         for sid in 0..100 {
-            monitor.receive(Event::SlowConsumer(sid));
+            state.receive(Event::SlowConsumer(sid));
         }
-        monitor.receive(Event::Disconnected);
+        state.receive(Event::Disconnected);
         let mut heard = Vec::new();
         while let Ok(event) = events.try_recv() {
             heard.push(event);
         }
         assert_eq!(heard.last(), Some(&LinkEvent::Disconnected));
         assert!(heard.len() < 8, "{heard:?}");
-        assert_eq!(monitor.state.dropped() as usize, 101 - heard.len());
+        assert_eq!(state.dropped() as usize, 101 - heard.len());
     }
 }

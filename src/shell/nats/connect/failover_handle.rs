@@ -67,12 +67,26 @@ impl FailoverHandle {
     /// Returns the connected address, or `None` while disconnected. A stale address must not be returned,
     /// because callers connect to it without checking that it still belongs to our system.
     pub(crate) fn address(&self) -> Option<ServerAddr> {
-        self.generation().and_then(|_| self.state.servers().current().cloned())
+        self.generation().and_then(|_| self.state.servers().current.clone())
     }
 
     /// Returns a receiver that yields the subject of each future permissions violation.
     pub(crate) fn denials(&self) -> broadcast::Receiver<String> {
         self.state.denials.subscribe()
+    }
+
+    /// Returns a future that completes if the server denies `subject` from now on, so that a request doesn't
+    /// have to time out.
+    pub(crate) fn denial(&self, subject: String) -> impl Future<Output = ()> + use<> {
+        let mut denials = self.denials();
+        async move {
+            while let Ok(denied) = denials.recv().await {
+                if denied == subject {
+                    return;
+                }
+            }
+            std::future::pending().await
+        }
     }
 
     /// Returns the client's connection count, which changes with every reconnect, or `None` while
@@ -101,7 +115,7 @@ impl FailoverHandle {
         }
         self.state.servers().set_resolved(self.dialer().resolved.of_several_hosts());
         let mut pool = self.state.servers().learn(advertised);
-        let learned = self.state.servers().learned();
+        let learned = self.state.servers().learned.clone();
         self.dialer().system().addresses = [&self.dialer().config.servers[..], &learned].concat();
         self.dialer().system().cluster.clone_from(&cluster);
         if let Some(file) = &self.dialer().servers_file {
@@ -116,7 +130,7 @@ impl FailoverHandle {
     }
 
     /// Periodically caches the IP addresses of the configured host names for reconnects. Never returns.
-    pub(super) async fn resolve_names(&self) {
+    pub(super) async fn resolve_names(self) {
         let Dialer { resolved, config, .. } = self.dialer();
         loop {
             let before = resolved.addresses_except(&[]);
@@ -130,7 +144,7 @@ impl FailoverHandle {
 
     /// Waits for [`RETIRED_AFTER`], and then forgets the saved servers that haven't been advertised again,
     /// because their addresses may be reassigned.
-    pub(super) async fn forget_retired(&self) {
+    pub(super) async fn forget_retired(self) {
         sleep(RETIRED_AFTER).await;
         self.state.servers().forget_unconfirmed();
         self.update_pool(&[]).await;
@@ -144,7 +158,7 @@ impl FailoverHandle {
     }
 
     /// Discovers new servers and fails over from servers in lame duck mode, across reconnects. Never returns.
-    pub(super) async fn maintain(&self) {
+    pub(super) async fn maintain(self) {
         let mut lame_duck = self.state.lame_duck.subscribe();
         loop {
             let is_lame = *lame_duck.borrow_and_update();
@@ -284,7 +298,7 @@ impl FailoverHandle {
 
     /// Moves a subscriber to another server if heartbeats still arrive there but have stopped on the current
     /// server. Never returns.
-    pub(super) async fn follow_heartbeats(&self, subject: String) {
+    pub(super) async fn follow_heartbeats(self, subject: String) {
         let statistics = self.client.statistics();
         let received = || statistics.in_messages.load(Ordering::Relaxed);
         // The seconds since the last message, and the usual number of seconds between messages.

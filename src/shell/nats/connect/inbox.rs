@@ -20,7 +20,7 @@ pub(super) async fn needs_shipped(link: &mut Link) -> Option<bool> {
     // order.
     others.extend(std::iter::from_fn(|| link.events.try_recv().ok()));
     for event in others {
-        link.sender.try_send(event).ok();
+        link.state.events.try_send(event).ok();
     }
     needs_shipped
 }

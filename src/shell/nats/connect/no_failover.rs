@@ -37,7 +37,7 @@ impl FailoverHandle {
              is down"
         );
         let flag = if prefix.is_empty() { "--" } else { "--alert-" };
-        let has_learned = !self.state.servers().learned().is_empty();
+        let has_learned = !self.state.servers().learned.is_empty();
         let hint = if ignores_greeting && !repeats_greeting && !has_learned && info.connect_urls.len() > 1 {
             format!(
                 "list two or more servers in {flag}server, or pass your own CA with {flag}tlsca; nats-server \
@@ -63,7 +63,7 @@ impl FailoverHandle {
 
     /// Logs a warning if there is no other server to fail over to, and logs again once one has been
     /// discovered.
-    pub(super) async fn warn_of_no_failover(&self) {
+    pub(super) async fn warn_of_no_failover(self) {
         sleep(CLUSTER_FORMATION_TIME).await;
         let mut known = self.state.servers().pool().len();
         let Some(Item { text, next, .. }) = self.failover().await else { return };
@@ -74,10 +74,8 @@ impl FailoverHandle {
             let before = std::mem::replace(&mut known, self.state.servers().pool().len());
             probes_left = if known > before { NEW_SERVER_PROBES } else { probes_left.saturating_sub(1) };
             if probes_left > 0 && self.failover().await.is_none() {
-                return tracing::info!(
-                    "{}discovered another server for failover",
-                    self.dialer().config.role.prefix()
-                );
+                let prefix = self.dialer().config.role.prefix();
+                return tracing::info!("{prefix}discovered another server for failover");
             }
         }
     }

@@ -25,7 +25,7 @@ impl FailoverHandle {
     }
 
     /// Keeps [`Self::rejection`] up to date while reconnecting fails. Never returns.
-    pub(super) async fn track_rejection(&self) {
+    pub(super) async fn track_rejection(self) {
         loop {
             if self.state.rejection.borrow().is_none() {
                 self.state.reconnect_failed.notified().await;

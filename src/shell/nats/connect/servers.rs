@@ -62,14 +62,14 @@ impl DisconnectReason {
 }
 
 /// The known server addresses, and the progress of reconnecting after a disconnect.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ServerPool {
     /// The configured servers, in their order.
     given: Vec<ServerAddr>,
     /// The latest IP addresses of the configured names that resolve to several hosts.
     resolved: Vec<ServerAddr>,
     /// The advertised servers, the most recent last.
-    learned: Vec<ServerAddr>,
+    pub(super) learned: Vec<ServerAddr>,
     /// The entries of `learned` that an earlier process saved and that haven't been advertised since.
     unconfirmed: Vec<ServerAddr>,
     /// The addresses that the server advertised when we last connected. Its later `INFO` messages omit a
@@ -78,7 +78,7 @@ pub(super) struct ServerPool {
     /// The reason for a deliberate disconnect that is in progress, and the failover target if there is one.
     leaving: Option<(DisconnectReason, Option<ServerAddr>)>,
     /// The server that is connected or was tried last; `None` before the first connection.
-    current: Option<ServerAddr>,
+    pub(super) current: Option<ServerAddr>,
     /// Whether the server has sent an authentication error, after which it closes the connection.
     credentials_expired: bool,
     search: Option<Search>,
@@ -123,13 +123,6 @@ pub(super) struct LostConnection {
     pub(super) address: String,
 }
 
-/// What remains to be logged after a successful reconnect.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct SearchResult {
-    /// The disconnect, if it hasn't been logged yet.
-    pub(super) unlogged: Option<LostConnection>,
-}
-
 /// A server to try.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
@@ -142,17 +135,8 @@ pub(super) struct Candidate {
 
 impl ServerPool {
     pub(super) fn new(given: &[ServerAddr], remembered: &[ServerAddr]) -> Self {
-        Self {
-            given: given.to_vec(),
-            resolved: Vec::new(),
-            learned: remembered.to_vec(),
-            unconfirmed: remembered.to_vec(),
-            advertised_at_connect: Vec::new(),
-            leaving: None,
-            current: None,
-            credentials_expired: false,
-            search: None,
-        }
+        let (learned, unconfirmed) = (remembered.to_vec(), remembered.to_vec());
+        Self { given: given.to_vec(), learned, unconfirmed, ..Self::default() }
     }
 
     /// Returns all addresses in order: configured, resolved from configured names, and advertised.
@@ -189,11 +173,6 @@ impl ServerPool {
         self.resolved = resolved;
     }
 
-    /// Returns the advertised addresses.
-    pub(super) fn learned(&self) -> Vec<ServerAddr> {
-        self.learned.clone()
-    }
-
     /// Forgets the advertised addresses.
     pub(super) fn forget_learned(&mut self) {
         self.learned.clear();
@@ -213,11 +192,6 @@ impl ServerPool {
         self.leaving.is_some()
     }
 
-    /// Returns the server that is connected or was tried last; `None` before the first connection.
-    pub(super) fn current(&self) -> Option<&ServerAddr> {
-        self.current.as_ref()
-    }
-
     /// Records that the client connects to this server.
     pub(super) fn begin(&mut self, server: &ServerAddr) {
         self.current = Some(server.clone());
@@ -228,11 +202,10 @@ impl ServerPool {
         }
     }
 
-    /// Records a successful reconnect, and returns what remains to be logged. Returns `None` if there was no
-    /// disconnect.
-    pub(super) fn found(&mut self) -> Option<SearchResult> {
+    /// Records a successful reconnect, and returns whether there was a disconnect before it.
+    pub(super) fn found(&mut self) -> bool {
         self.credentials_expired = false;
-        self.search.take().map(|search| SearchResult { unlogged: search.unlogged })
+        self.search.take().is_some()
     }
 
     /// Records an authentication error as the reason for the disconnect. The client may report the two in
@@ -249,15 +222,12 @@ impl ServerPool {
         let (reason, wanted) = self.leaving.take().unwrap_or((reason, None));
         let reason = if self.credentials_expired { DisconnectReason::CredentialsExpired } else { reason };
         let current = self.current.as_ref();
+        let is_avoided = matches!(
+            reason,
+            DisconnectReason::Silent | DisconnectReason::LameDuck | DisconnectReason::Partitioned
+        );
         self.search.get_or_insert_with(|| Search {
-            left: current
-                .filter(|_| {
-                    matches!(
-                        reason,
-                        DisconnectReason::Silent | DisconnectReason::LameDuck | DisconnectReason::Partitioned
-                    )
-                })
-                .cloned(),
+            left: current.filter(|_| is_avoided).cloned(),
             wanted,
             tried: Vec::new(),
             unlogged: current.map(|address| LostConnection {
@@ -447,13 +417,13 @@ mod tests {
         assert_eq!(servers.pool(), ["name", "saved", "old", "both"].map(addr));
         servers.set_resolved(vec![addr("new")]);
         assert_eq!(servers.pool(), ["name", "new", "both"].map(addr));
-        assert_eq!(servers.learned(), [addr("both")]);
+        assert_eq!(servers.learned, [addr("both")]);
     }
 
     #[test]
     fn disconnect_is_logged_once() {
         let mut servers = connected(&["a", "b"], "a");
-        assert_eq!(servers.found(), None, "nothing was lost");
+        assert!(!servers.found(), "nothing was lost");
         servers.lost(DisconnectReason::Silent, "one");
         servers.begin(&addr("b"));
         servers.lost(DisconnectReason::Closed, "other");
@@ -462,11 +432,11 @@ mod tests {
             server: "one".to_owned(),
             address: "nats://a:4222".to_owned(),
         };
-        assert_eq!(servers.found(), Some(SearchResult { unlogged: Some(lost) }));
+        assert_eq!((servers.take_unlogged(), servers.found()), (Some(lost), true));
         servers.lost(DisconnectReason::Silent, "two");
         let lost = servers.take_unlogged().expect("a loss that lasts");
         assert_eq!((lost.server.as_str(), lost.address.as_str()), ("two", "nats://b:4222"));
-        assert_eq!(servers.found(), Some(SearchResult { unlogged: None }));
+        assert_eq!((servers.take_unlogged(), servers.found()), (None, true));
     }
 
     /// The authentication error may arrive before or after the disconnect.
@@ -481,11 +451,12 @@ mod tests {
             if !error_first {
                 servers.credentials_expired();
             }
-            let lost = servers.found().and_then(|found| found.unlogged).map(|lost| lost.reason);
+            let lost = servers.take_unlogged().map(|lost| lost.reason);
             assert_eq!(lost, Some(DisconnectReason::CredentialsExpired));
+            assert!(servers.found());
         }
         servers.lost(DisconnectReason::Closed, "one");
-        let next = servers.found().and_then(|found| found.unlogged).map(|lost| lost.reason);
+        let next = servers.take_unlogged().map(|lost| lost.reason);
         assert_eq!(next, Some(DisconnectReason::Closed), "the next loss has a reason of its own");
     }
 

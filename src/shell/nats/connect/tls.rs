@@ -87,12 +87,8 @@ pub(crate) fn authorities(
     let all = certificates(what, path, content)?;
     if RootCertStore::empty().add_parsable_certificates(all.clone()).1 > 0 {
         let problem = "contains a certificate that cannot be used as a CA";
-        return Err(wrong(
-            what,
-            path,
-            problem,
-            "pass the CA certificate that signed the server's certificate",
-        ));
+        let hint = "pass the CA certificate that signed the server's certificate";
+        return Err(wrong(what, path, problem, hint));
     }
     Ok(all)
 }

@@ -22,20 +22,15 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) enum AlertConnection {
     /// The connection that is also used for polling.
     Shared(Client),
-    /// A separate connection.
-    Own(Own),
-}
-
-/// A separate alert connection, which connects and reconnects in the background without blocking the watcher.
-#[derive(Debug)]
-pub(crate) struct Own {
-    link: Option<Link>,
-    /// Whether [`AlertConnection::lend`] has already handed out this connection's client, which it does only
-    /// once.
-    lent: bool,
-    inbox_prefix: String,
-    /// The task that connects; empty once it is done.
-    connecting: JoinSet<Link>,
+    /// A separate connection, which connects and reconnects in the background without blocking the watcher.
+    Own {
+        link: Option<Link>,
+        /// Whether [`Self::lend`] has already handed out the client.
+        lent: bool,
+        inbox_prefix: String,
+        /// The task that connects; empty once it is done.
+        connecting: JoinSet<Link>,
+    },
 }
 
 impl AlertConnection {
@@ -52,7 +47,7 @@ impl AlertConnection {
             link.spawn(|failover_handle| follow_majority(majority, failover_handle));
             link
         });
-        Self::Own(Own { link: None, lent: false, inbox_prefix, connecting })
+        Self::Own { link: None, lent: false, inbox_prefix, connecting }
     }
 
     /// Whether this is the polling connection, whose connection events are handled by the collector.
@@ -73,48 +68,36 @@ impl AlertConnection {
     fn held(&self) -> Option<&Client> {
         match self {
             Self::Shared(client) => Some(client),
-            Self::Own(own) => own.link.as_ref().map(|link| &link.client),
+            Self::Own { link, .. } => link.as_ref().map(|link| &link.client),
         }
     }
 
     /// Returns the separate connection's client on the first call after it has connected, and `None` on all
     /// other calls.
     pub(crate) fn lend(&mut self) -> Option<Client> {
-        let Self::Own(Own { link: Some(link), lent, .. }) = self else { return None };
+        let Self::Own { link: Some(link), lent, .. } = self else { return None };
         (!std::mem::replace(lent, true)).then(|| link.client.clone())
     }
 
     /// Returns how many connection events the separate alert connection dropped because its queue was full.
     pub(crate) fn dropped(&self) -> u64 {
-        match self {
-            Self::Shared(_) => 0,
-            Self::Own(own) => own.link.as_ref().map_or(0, Link::dropped),
-        }
-    }
-
-    /// Returns the inbox prefix of the separate connection.
-    pub(crate) fn inbox_prefix(&self) -> Option<&str> {
-        match self {
-            Self::Shared(_) => None,
-            Self::Own(own) => Some(&own.inbox_prefix),
-        }
+        let Self::Own { link: Some(link), .. } = self else { return 0 };
+        link.state.dropped()
     }
 
     /// Returns the next connection event of the separate connection, starting with `Connected`. Cancel safe.
     pub(crate) async fn news(&mut self) -> LinkEvent {
-        let Self::Own(own) = self else { return std::future::pending().await };
-        while own.link.is_none()
-            && let Some(done) = own.connecting.join_next().await
-        {
-            own.link = done.ok();
+        if let Self::Own { link, connecting, .. } = self {
+            if let Some(connected) = connecting.join_next().await {
+                *link = connected.ok();
+            }
+            if let Some(link) = link
+                && let Some(event) = link.events.recv().await
+            {
+                return event;
+            }
         }
-        match &mut own.link {
-            Some(link) => match link.events.recv().await {
-                Some(event) => event,
-                None => std::future::pending().await,
-            },
-            None => std::future::pending().await,
-        }
+        std::future::pending().await
     }
 }
 

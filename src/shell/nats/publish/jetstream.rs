@@ -4,7 +4,7 @@ use async_nats::Client;
 use async_nats::client::{Request, RequestErrorKind};
 use serde::Deserialize;
 
-use super::message::headers_of;
+use super::message::header_map;
 use crate::publish::event::Outgoing;
 use crate::watcher::daemon::Stored;
 
@@ -42,7 +42,7 @@ pub(super) async fn store(client: &Client, event: &Outgoing, prefix: &str) -> St
         Ok(payload) => payload,
         Err(error) => return Stored::Never(error.to_string()),
     };
-    let request = Request::new().headers(headers_of(event)).payload(payload.into());
+    let request = Request::new().headers(header_map(event.header_pairs())).payload(payload.into());
     let not_yet = |reason: String, hint| Stored::NotYet { reason, hint, refused: false };
     match client.send_request(event.subject.clone(), request).await {
         Ok(message) => read_ack(&message.payload),

@@ -22,7 +22,8 @@ pub(super) async fn publish(client: &Client, outgoing: &Outgoing) -> PublishResu
         Ok(payload) => payload,
         Err(error) => return PublishResult::Never(error.to_string()),
     };
-    match client.publish_with_headers(outgoing.subject.clone(), headers_of(outgoing), payload.into()).await {
+    let headers = header_map(outgoing.header_pairs());
+    match client.publish_with_headers(outgoing.subject.clone(), headers, payload.into()).await {
         Ok(()) => PublishResult::Done,
         Err(error) => match error.kind() {
             PublishErrorKind::Send => PublishResult::NotNow,
@@ -31,10 +32,6 @@ pub(super) async fn publish(client: &Client, outgoing: &Outgoing) -> PublishResu
             }
         },
     }
-}
-
-pub(super) fn headers_of(outgoing: &Outgoing) -> HeaderMap {
-    header_map(outgoing.header_pairs())
 }
 
 /// Builds a header map. Line breaks in values become spaces, because such a value cannot be sent.
