@@ -6,7 +6,7 @@ use async_nats::{Client, Message};
 use futures_util::StreamExt;
 use tokio::time::timeout;
 
-use super::request::OpenRequest;
+use super::request;
 use crate::doctor::Operation;
 use crate::doctor::user_info::{USER_INFO, UserInfo};
 
@@ -27,25 +27,20 @@ const NEEDED: [(Operation, &str); 5] = [
 /// Whether the user is known to be an admin of the system account.
 pub(crate) async fn is_admin(client: &Client) -> bool {
     let server = client.server_info().server_id;
-    let requesting = async {
-        for _ in 0..TRIES {
-            let Some(info) = UserInfo::decode(&send_request(client, USER_INFO).await?.payload, &server)
-            else {
-                continue;
-            };
-            // Permissions aren't enough, because a user in another account may also be unrestricted. Only in
-            // the system account does a server respond to this request.
-            let subject = format!("$SYS.REQ.SERVER.{server}.IDZ");
-            let mut needed = NEEDED.into_iter().chain([(Operation::Publish, subject.as_str())]);
-            needed.all(|(operation, subject)| info.may(operation, subject)).then_some(())?;
-            return send_request(client, &subject).await;
-        }
-        None
-    };
-    requesting.await.is_some()
+    for _ in 0..TRIES {
+        let Some(reply) = send_request(client, USER_INFO).await else { break };
+        let Some(info) = UserInfo::decode(&reply.payload, &server) else { continue };
+        // Permissions aren't enough, because a user in another account may also be unrestricted. Only in the
+        // system account does a server respond to this request.
+        let subject = format!("$SYS.REQ.SERVER.{server}.IDZ");
+        return NEEDED.into_iter().all(|(operation, subject)| info.may(operation, subject))
+            && info.may(Operation::Publish, &subject)
+            && send_request(client, &subject).await.is_some();
+    }
+    false
 }
 
 async fn send_request(client: &Client, subject: &str) -> Option<Message> {
-    let reply = async { OpenRequest::new(subject, "").send(client).await.ok()?.next().await };
+    let reply = async { request::send(client, subject, "").await.ok()?.next().await };
     timeout(RESPONSE_TIMEOUT, reply).await.ok()?
 }

@@ -48,30 +48,23 @@ pub(in crate::shell) async fn query_watcher<T: DeserializeOwned>(
         let decoded = serde_json::from_slice(&reply.payload);
         decoded.inspect_err(|error| tracing::debug!(%error, "invalid reply from a watcher")).ok()
     };
-    WatcherQuery::new(subject, body).send(link, decode).await
+    WatcherQuery { subject, body, inbox: None, repeat: REPEAT, timeout: TIMEOUT }.send(link, decode).await
 }
 
 /// A request that any one watcher can answer.
 pub(in crate::shell) struct WatcherQuery {
     subject: String,
     body: Bytes,
-    inbox: Option<String>,
+    /// The reply subject, or `None` for a new inbox. Don't reuse one, because several copies of the request
+    /// may be answered.
+    pub(super) inbox: Option<String>,
     repeat: Duration,
     timeout: Duration,
 }
 
 impl WatcherQuery {
-    fn new(subject: String, body: Bytes) -> Self {
-        Self { subject, body, inbox: None, repeat: REPEAT, timeout: TIMEOUT }
-    }
-
     pub(in crate::shell) fn for_large_reply(subject: String, body: Bytes, timeout: Duration) -> Self {
-        Self { repeat: REPEAT_LARGE, timeout, ..Self::new(subject, body) }
-    }
-
-    /// Sets the reply subject. Don't reuse one, because several copies of the request may be answered.
-    pub(in crate::shell) fn with_inbox(self, inbox: String) -> Self {
-        Self { inbox: Some(inbox), ..self }
+        Self { subject, body, inbox: None, repeat: REPEAT_LARGE, timeout }
     }
 
     /// Returns the first reply that `decode` accepts.

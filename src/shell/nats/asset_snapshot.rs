@@ -1,5 +1,5 @@
-//! Requests the lists of streams and consumers, compressed and from one server at a time. Only [`sample`]
-//! queries several servers at once.
+//! Requests the lists of streams and consumers, compressed and from one server at a time. Only
+//! [`AssetLister::sample`] queries several servers at once.
 //!
 //! A server disconnects a client whose backlog exceeds `max_pending`, so a large reply could interrupt
 //! polling. The lists therefore use a separate connection. They are also decoded on another thread, so that
@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_nats::Client;
+use async_nats::{Client, ServerInfo};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use super::collect::PING_JSZ;
 use super::connect::{Link, LinkEvent};
-use super::request::{OpenRequest, reply_from, run_blocking};
+use super::request::{first_reply, reply_from, run_blocking};
 use crate::base::name::{Name, bytes};
 use crate::decide::diagnosis::Question;
 use crate::observe::asset_snapshot::{
@@ -31,7 +31,7 @@ use crate::observe::replication::sample_wanted;
 
 /// How many small requests a server gets at once.
 const CONCURRENCY: usize = 8;
-/// The maximum number of missing streams per server for which [`explain`] requests a health check.
+/// The maximum number of missing streams per server for which [`AssetLister::explain`] requests a health check.
 const HEALTH_MAX: usize = 256;
 /// The pause between two samples of the replicas' message counts, which lets in-flight replication finish.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
@@ -41,203 +41,205 @@ const ASSET_BYTES: u64 = 1_000;
 /// comparison, the default `max_pending` is 64 times `max_payload`.
 const UNCOMPRESSED_MAX: u64 = 8;
 
-/// Requests each target server's list of streams and consumers, and adds it to `snapshot`. `reply_timeout`
-/// applies to each reply.
-pub(crate) async fn collect(
-    link: &mut Link,
-    mut snapshot: AssetSnapshot,
-    targets: &[TargetServer],
-    detail: ListDetail,
-    reply_timeout: Duration,
-) -> AssetSnapshot {
-    for target in targets {
-        let reply = list(link, target, detail, reply_timeout).await;
-        let target = target.clone();
-        snapshot = run_blocking(move || {
-            snapshot.add(&target, reply);
-            snapshot
-        })
-        .await;
-    }
-    snapshot
+/// The connection on which streams and consumers are listed.
+pub(super) struct AssetLister {
+    pub(super) link: Link,
+    /// How long to wait for each reply.
+    pub(super) reply_timeout: Duration,
 }
 
-/// Samples the replicas' message counts until there is enough data to compare the replicas. `both` holds an
-/// earlier and a later snapshot of the same servers, and the samples are added to the later one.
-pub(crate) async fn compare(
-    link: &mut Link,
-    mut both: [AssetSnapshot; 2],
-    targets: &[TargetServer],
-    reply_timeout: Duration,
-) -> [AssetSnapshot; 2] {
-    let mut taken = None;
-    loop {
-        let wanted;
-        (wanted, both) = run_blocking(move || {
-            taken.into_iter().for_each(|sample| both[1].add_sample(sample));
-            (sample_wanted(&both[0], &both[1]), both)
-        })
-        .await;
-        let Some(scope) = wanted else { return both };
-        taken = Some(sample(link, &scope, targets, reply_timeout).await);
+impl AssetLister {
+    /// Requests each target server's list of streams and consumers, and adds it to `snapshot`.
+    pub(super) async fn collect(
+        &mut self,
+        mut snapshot: AssetSnapshot,
+        targets: &[TargetServer],
+        detail: ListDetail,
+    ) -> AssetSnapshot {
+        for target in targets {
+            let reply = self.list(target, detail).await;
+            let target = target.clone();
+            snapshot = run_blocking(move || {
+                snapshot.add(&target, reply);
+                snapshot
+            })
+            .await;
+        }
+        snapshot
     }
-}
 
-/// Requests the streams' message counts from several servers at the same moment. Each server gets its own
-/// request, because a broadcast would also reach servers behind leaf node connections, which a large reply
-/// can close.
-pub(crate) async fn sample(
-    link: &mut Link,
-    scope: &SampleScope,
-    targets: &[TargetServer],
-    reply_timeout: Duration,
-) -> Sample {
-    let targets: Vec<&TargetServer> = targets.iter().filter(|it| scope.servers.contains(&it.peer)).collect();
-    let (client, mut sample) = (link.client.clone(), Sample::default());
-    sleep(SAMPLE_PAUSE).await;
-    for (account, detail) in scope.requests() {
-        // Always compress a list of all accounts, because its size also depends on the number of accounts.
-        let gzip = account.is_none() || needs_gzip(link, &targets, detail);
-        let requests = targets.iter().map(|it| {
-            send_request(&client, PING_JSZ, it.sample_request(account, detail), &it.run, gzip, reply_timeout)
-        });
-        let replies = tokio::select! {
-            biased;
-            replies = join_all(requests) => replies,
-            why = connection_failure(link, |denied| denied == PING_JSZ) => targets.iter().map(|_| Err(why.clone())).collect(),
+    /// Samples the replicas' message counts until there is enough data to compare the replicas. `both` holds an
+    /// earlier and a later snapshot of the same servers, and the samples are added to the later one.
+    pub(super) async fn compare(
+        &mut self,
+        mut both: [AssetSnapshot; 2],
+        targets: &[TargetServer],
+    ) -> [AssetSnapshot; 2] {
+        let mut taken = None;
+        loop {
+            let wanted;
+            (wanted, both) = run_blocking(move || {
+                taken.into_iter().for_each(|sample| both[1].add_sample(sample));
+                (sample_wanted(&both[0], &both[1]), both)
+            })
+            .await;
+            let Some(scope) = wanted else { return both };
+            taken = Some(self.sample(&scope, targets).await);
+        }
+    }
+
+    /// Requests the streams' message counts from several servers at the same moment. Each server gets its own
+    /// request, because a broadcast would also reach servers behind leaf node connections, which a large reply
+    /// can close.
+    pub(super) async fn sample(&mut self, scope: &SampleScope, targets: &[TargetServer]) -> Sample {
+        let targets: Vec<&TargetServer> =
+            targets.iter().filter(|it| scope.servers.contains(&it.peer)).collect();
+        let (client, reply_timeout) = (self.link.client.clone(), self.reply_timeout);
+        let mut sample = Sample::default();
+        sleep(SAMPLE_PAUSE).await;
+        for (account, detail) in scope.requests() {
+            // Always compress a list of all accounts, because its size also depends on the number of accounts.
+            let gzip = account.is_none() || self.needs_gzip(&targets, detail);
+            let requests = targets.iter().map(|it| {
+                let payload = it.sample_request(account, detail);
+                send_request(&client, PING_JSZ, payload, &it.run, gzip, reply_timeout)
+            });
+            let replies = tokio::select! {
+                biased;
+                replies = join_all(requests) => replies,
+                why = self.connection_failure(|denied| denied == PING_JSZ) => targets.iter().map(|_| Err(why.clone())).collect(),
+            };
+            let has_failed = replies.iter().any(Result::is_err);
+            targets.iter().zip(replies).for_each(|(target, reply)| sample.add(target, detail, reply));
+            if has_failed {
+                break;
+            }
+        }
+        sample
+    }
+
+    /// Requests the number of voters in each stream's and consumer's Raft group, and adds them to `snapshot`.
+    /// Stops at the first failure, because the other servers would probably fail in the same way.
+    pub(super) async fn count_voters(&mut self, snapshot: &mut AssetSnapshot, targets: &[TargetServer]) {
+        for target in targets.iter().filter(|target| target.raftz() != RaftzSupport::Absent) {
+            if snapshot.raftz_failure.is_some() || !snapshot.failures.is_empty() {
+                return;
+            }
+            let accounts = snapshot.replicated_accounts(target.peer);
+            let payloads = accounts.iter().map(|account| target.voters_request(account)).collect();
+            let replies = self.request_all(&Question::Raft.subject(), payloads, &target.run).await;
+            snapshot.add_voters(target, accounts, replies);
+        }
+    }
+
+    /// Adds the Raft groups in a server's system account to `snapshot`. The request selects that account with an
+    /// empty account name.
+    pub(super) async fn add_system_groups(&mut self, snapshot: &mut AssetSnapshot, target: &TargetServer) {
+        let payloads = vec![target.voters_request("")];
+        let replies = self.request_all(&Question::Raft.subject(), payloads, &target.run).await;
+        snapshot.add_voters(target, ["".into()], replies);
+    }
+
+    /// Requests a health check for each stream that a server should have listed but didn't, and adds the results
+    /// to `snapshot`. A check is skipped if it could modify the server, as `HEALTHZ` does in some versions. Each
+    /// entry of `streams` is `(server, stream, is_replicated)`.
+    pub(super) async fn explain(
+        &mut self,
+        snapshot: &mut AssetSnapshot,
+        streams: Vec<(TargetServer, AssetKey, bool)>,
+    ) {
+        let mut by_server = BTreeMap::<_, Vec<_>>::new();
+        for (target, key, is_replicated) in streams {
+            let payload = target.health_request(&key, is_replicated);
+            let requests = by_server.entry((target.peer, target.run)).or_default();
+            requests.extend(payload.map(|payload| (key, payload)));
+        }
+        for ((peer, run), streams) in by_server {
+            let (keys, payloads): (Vec<_>, Vec<_>) = streams.into_iter().take(HEALTH_MAX).unzip();
+            let replies = self.request_all(&Question::Health(run.clone()).subject(), payloads, &run).await;
+            for (key, reply) in keys.into_iter().zip(replies.unwrap_or_default()) {
+                snapshot.add_health(peer, key, reply);
+            }
+        }
+    }
+
+    /// Requests one server's streams and consumers, unless the reply could close a leaf node connection by
+    /// exceeding `max_payload`. Routes and gateways have no such limit (nats-server, `server/leafnode.go`).
+    async fn list(&mut self, target: &TargetServer, detail: ListDetail) -> Result<AssetListReply, String> {
+        let own = self.link.client.server_info();
+        if !is_same_cluster(&own, target) && target.may_exceed(own.max_payload) {
+            let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
+            let run = Name::new(&own.server_id);
+            let replies = self.request_all::<Gateways>(&subject, vec!["{}".to_owned()], &run).await;
+            if !replies.is_ok_and(|replies| replies.iter().any(|it| it.has_gateway_to(&target.cluster))) {
+                return Err(format!(
+                    "skipped, because a reply above max_payload ({}) would close a leaf node connection; \
+                     connect to a server in its cluster",
+                    bytes(own.max_payload as u64)
+                ));
+            }
+        }
+        let replies = self.request_all(PING_JSZ, vec![target.list_request(detail)], &target.run).await?;
+        replies.into_iter().next().ok_or_else(|| "no reply".to_owned())
+    }
+
+    /// Whether to request these servers' asset lists with gzip. Compression more than doubles a server's work, so
+    /// it is used only for large lists and for servers outside our cluster.
+    fn needs_gzip(&self, targets: &[&TargetServer], detail: ListDetail) -> bool {
+        let own = self.link.client.server_info();
+        let listed = |(streams, consumers): (u64, u64)| {
+            streams.saturating_add(if detail >= ListDetail::Consumers { consumers } else { 0 })
         };
-        let has_failed = replies.iter().any(Result::is_err);
-        targets.iter().zip(replies).for_each(|(target, reply)| sample.add(target, detail, reply));
-        if has_failed {
-            break;
+        let assets = targets.iter().map(|target| target.totals.map_or(u64::MAX, listed));
+        let size = assets.fold(0, u64::saturating_add).saturating_mul(ASSET_BYTES);
+        size > UNCOMPRESSED_MAX.saturating_mul(own.max_payload as u64)
+            || !targets.iter().all(|target| is_same_cluster(&own, target))
+    }
+
+    /// Sends one request per payload, and returns the replies from the server whose ID is `run`, in the same
+    /// order.
+    async fn request_all<D: DeserializeOwned + Send + 'static>(
+        &mut self,
+        subject: &str,
+        payloads: Vec<String>,
+        run: &Name,
+    ) -> Result<Vec<ApiReply<D>>, String> {
+        while self.link.events.try_recv().is_ok() {}
+        let (client, reply_timeout) = (self.link.client.clone(), self.reply_timeout);
+        let requests = stream::iter(payloads)
+            .map(|payload| send_request(&client, subject, payload, run, true, reply_timeout));
+        let replies = requests.buffered(CONCURRENCY).try_collect();
+        // Ignore denials of other `$SYS` subjects, which may be late errors from an earlier request.
+        let concerns_us = |denied: &str| denied == subject || !denied.starts_with("$SYS.");
+        tokio::select! {
+            biased;
+            replies = replies => replies,
+            why = self.connection_failure(concerns_us) => Err(why),
         }
     }
-    sample
-}
 
-/// Requests the number of voters in each stream's and consumer's Raft group, and adds them to `snapshot`.
-/// Stops at the first failure, because the other servers would probably fail in the same way.
-pub(crate) async fn count_voters(
-    link: &mut Link,
-    snapshot: &mut AssetSnapshot,
-    targets: &[TargetServer],
-    reply_timeout: Duration,
-) {
-    for target in targets.iter().filter(|target| target.raftz() != RaftzSupport::Absent) {
-        if snapshot.raftz_failure.is_some() || !snapshot.failures.is_empty() {
-            return;
-        }
-        let accounts = snapshot.replicated_accounts(target.peer);
-        let payloads = accounts.iter().map(|account| target.voters_request(account)).collect();
-        let replies =
-            request_all(link, &Question::Raft.subject(), payloads, &target.run, reply_timeout).await;
-        snapshot.add_voters(target, accounts, replies);
-    }
-}
-
-/// Adds the Raft groups in a server's system account to `snapshot`. The request selects that account with an
-/// empty account name.
-pub(crate) async fn add_system_groups(
-    link: &mut Link,
-    snapshot: &mut AssetSnapshot,
-    target: &TargetServer,
-    reply_timeout: Duration,
-) {
-    let payloads = vec![target.voters_request("")];
-    let replies = request_all(link, &Question::Raft.subject(), payloads, &target.run, reply_timeout).await;
-    snapshot.add_voters(target, ["".into()], replies);
-}
-
-/// Requests a health check for each stream that a server should have listed but didn't, and adds the results
-/// to `snapshot`. A check is skipped if it could modify the server, as `HEALTHZ` does in some versions. Each
-/// entry of `streams` is `(server, stream, is_replicated)`.
-pub(crate) async fn explain(
-    link: &mut Link,
-    snapshot: &mut AssetSnapshot,
-    streams: Vec<(TargetServer, AssetKey, bool)>,
-    reply_timeout: Duration,
-) {
-    let mut by_server = BTreeMap::<_, Vec<_>>::new();
-    for (target, key, is_replicated) in streams {
-        let payload = target.health_request(&key, is_replicated);
-        by_server.entry((target.peer, target.run)).or_default().extend(payload.map(|payload| (key, payload)));
-    }
-    for ((peer, run), streams) in by_server {
-        let (keys, payloads): (Vec<_>, Vec<_>) = streams.into_iter().take(HEALTH_MAX).unzip();
-        let replies =
-            request_all(link, &Question::Health(run.clone()).subject(), payloads, &run, reply_timeout).await;
-        for (key, reply) in keys.into_iter().zip(replies.unwrap_or_default()) {
-            snapshot.add_health(peer, key, reply);
+    /// Waits for a disconnect or a relevant permission denial, after which no reply will come. Returns the
+    /// reason.
+    async fn connection_failure(&mut self, concerns_us: impl Fn(&str) -> bool) -> String {
+        loop {
+            match self.link.events.recv().await {
+                Some(LinkEvent::PermissionDenied { subject, .. }) if concerns_us(&subject) => {
+                    return format!("no permission for {subject}");
+                }
+                Some(LinkEvent::Disconnected | LinkEvent::Closed) | None => {
+                    return "the connection was lost, possibly because a reply exceeded max_pending"
+                        .to_owned();
+                }
+                Some(_) => {}
+            }
         }
     }
 }
 
-/// Requests one server's streams and consumers, unless the reply could close a leaf node connection by
-/// exceeding `max_payload`. Routes and gateways have no such limit (nats-server, `server/leafnode.go`).
-async fn list(
-    link: &mut Link,
-    target: &TargetServer,
-    detail: ListDetail,
-    reply_timeout: Duration,
-) -> Result<AssetListReply, String> {
-    let own = link.client.server_info();
-    if !is_same_cluster(link, target) && target.may_exceed(own.max_payload) {
-        let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
-        let run = Name::new(&own.server_id);
-        let requests = request_all::<Gateways>(link, &subject, vec!["{}".to_owned()], &run, reply_timeout);
-        if !requests.await.is_ok_and(|replies| replies.iter().any(|it| it.has_gateway_to(&target.cluster))) {
-            return Err(format!(
-                "skipped, because a reply above max_payload ({}) would close a leaf node connection; \
-                 connect to a server in its cluster",
-                bytes(own.max_payload as u64)
-            ));
-        }
-    }
-    let replies =
-        request_all(link, PING_JSZ, vec![target.list_request(detail)], &target.run, reply_timeout).await?;
-    replies.into_iter().next().ok_or_else(|| "no reply".to_owned())
-}
-
-/// Whether to request these servers' asset lists with gzip. Compression more than doubles a server's work, so
-/// it is used only for large lists and for servers outside our cluster.
-fn needs_gzip(link: &Link, targets: &[&TargetServer], detail: ListDetail) -> bool {
-    let listed = |(streams, consumers): (u64, u64)| {
-        streams.saturating_add(if detail >= ListDetail::Consumers { consumers } else { 0 })
-    };
-    let assets = targets.iter().map(|target| target.totals.map_or(u64::MAX, listed));
-    let size = assets.fold(0, u64::saturating_add).saturating_mul(ASSET_BYTES);
-    size > UNCOMPRESSED_MAX.saturating_mul(link.client.server_info().max_payload as u64)
-        || !targets.iter().all(|target| is_same_cluster(link, target))
-}
-
-/// Whether a server is in the cluster that we are connected to.
-fn is_same_cluster(link: &Link, target: &TargetServer) -> bool {
-    let own = link.client.server_info();
+/// Whether a server is in the same cluster as the connected one (`own`).
+pub(super) fn is_same_cluster(own: &ServerInfo, target: &TargetServer) -> bool {
     own.server_id == target.run.as_str()
         || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster)
-}
-
-/// Sends one request per payload, and returns the replies from the server whose ID is `run`, in the same
-/// order.
-async fn request_all<D: DeserializeOwned + Send + 'static>(
-    link: &mut Link,
-    subject: &str,
-    payloads: Vec<String>,
-    run: &Name,
-    reply_timeout: Duration,
-) -> Result<Vec<ApiReply<D>>, String> {
-    while link.events.try_recv().is_ok() {}
-    let client = link.client.clone();
-    let requests = stream::iter(payloads)
-        .map(|payload| send_request(&client, subject, payload, run, true, reply_timeout));
-    let replies = requests.buffered(CONCURRENCY).try_collect();
-    // Ignore denials of other `$SYS` subjects, which may be late errors from an earlier request.
-    let concerns_us = |denied: &str| denied == subject || !denied.starts_with("$SYS.");
-    tokio::select! {
-        biased;
-        replies = replies => replies,
-        why = connection_failure(link, concerns_us) => Err(why),
-    }
 }
 
 async fn send_request<D: DeserializeOwned + Send + 'static>(
@@ -248,25 +250,7 @@ async fn send_request<D: DeserializeOwned + Send + 'static>(
     gzip: bool,
     reply_timeout: Duration,
 ) -> Result<ApiReply<D>, String> {
-    let request = OpenRequest::new(subject, payload);
-    let reply =
-        if gzip { request.compressed() } else { request }.first_reply(client, reply_from(run.clone()));
+    let reply = first_reply(client, subject, &payload, gzip, reply_from(run.clone()));
     let late = |_| Err(format!("no reply within {} (--timeout)", humantime::format_duration(reply_timeout)));
     timeout(reply_timeout, reply).await.unwrap_or_else(late)
-}
-
-/// Waits for a disconnect or a relevant permission denial, after which no reply will come. Returns the
-/// reason.
-pub(super) async fn connection_failure(link: &mut Link, concerns_us: impl Fn(&str) -> bool) -> String {
-    loop {
-        match link.events.recv().await {
-            Some(LinkEvent::PermissionDenied { subject, .. }) if concerns_us(&subject) => {
-                return format!("no permission for {subject}");
-            }
-            Some(LinkEvent::Disconnected | LinkEvent::Closed) | None => {
-                return "the connection was lost, possibly because a reply exceeded max_pending".to_owned();
-            }
-            Some(_) => {}
-        }
-    }
 }

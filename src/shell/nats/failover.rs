@@ -7,18 +7,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use async_nats::{Client, ServerAddr};
+use async_nats::Client;
 use futures_util::StreamExt;
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::request::OpenRequest;
+use super::request;
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Ended, EpochData, ServerKey};
 use crate::observe::wire::Row;
-use crate::shell::nats::collect::PING_JSZ;
 use crate::shell::nats::connect::FailoverHandle;
 
 /// A peer counts as alive if its leader has heard from it within this time. That normally happens every
@@ -77,28 +76,18 @@ impl GroupReachability {
 /// The search for a server that reaches more peers. It runs in the background and never delays an epoch.
 #[derive(Debug)]
 pub(super) struct Failover {
-    failover_handle: FailoverHandle,
+    pub(super) failover_handle: FailoverHandle,
     /// When to next look for a better-connected server, and the backoff after that. `None` while there is no
     /// reason to fail over.
     due: Option<(Stamp, Duration)>,
     search: JoinSet<bool>,
-    majority: watch::Sender<BTreeSet<String>>,
+    /// See [`super::poller::Poller::majority`].
+    pub(super) majority: watch::Sender<BTreeSet<String>>,
 }
 
 impl Failover {
     pub(super) fn new(failover_handle: FailoverHandle) -> Self {
         Self { failover_handle, due: None, search: JoinSet::new(), majority: watch::Sender::default() }
-    }
-
-    /// Returns a receiver for the IDs of the responding servers, which the alert connection uses to stay on
-    /// the majority side of a partition. The set is empty unless a majority of the meta group responds, but
-    /// not all of it.
-    pub(super) fn majority(&self) -> watch::Receiver<BTreeSet<String>> {
-        self.majority.subscribe()
-    }
-
-    pub(super) fn address(&self) -> Option<ServerAddr> {
-        self.failover_handle.address()
     }
 
     /// Whether the last epoch gave a reason to fail over.
@@ -199,9 +188,7 @@ async fn responding_ids(client: &Client) -> Option<Vec<String>> {
     struct Sender {
         id: String,
     }
-    // Use the same number of subject tokens as an epoch's inbox, so that the same permissions apply.
-    let inbox = Some(format!("{}.detour.0", client.new_inbox()));
-    let replies = OpenRequest { inbox, ..OpenRequest::new(PING_JSZ, "") }.send(client).await.ok()?;
+    let replies = request::poll(client).await.ok()?;
     let mut ids =
         replies.map(|reply| serde_json::from_slice::<Reply>(&reply.payload).unwrap_or_default().server.id);
     let Ok(Some(first)) = timeout(REPLIES_WITHIN, ids.next()).await else { return Some(Vec::new()) };

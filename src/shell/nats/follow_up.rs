@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use async_nats::Client;
 use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::connect::FailoverHandle;
-use super::request::OpenRequest;
+use super::request;
 use crate::base::name::Name;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::{Question, Replies};
@@ -41,18 +42,6 @@ struct RawReplies {
 pub(crate) struct ReplyLog {
     pub(crate) answers: mpsc::Sender<Vec<(Stamp, String, Vec<u8>)>>,
     pub(crate) clock: Clock,
-}
-
-impl ReplyLog {
-    /// Records the replies to one follow-up, each with the subject of its request.
-    fn record(&self, replies: Vec<(String, Vec<u8>)>) {
-        let now = self.clock.now();
-        // Ignore send errors. The recorder reads one entry after every poll, and a poll causes at most one
-        // follow-up, so sending fails only when the recording has ended.
-        self.answers
-            .try_send(replies.into_iter().map(|(subject, reply)| (now, subject, reply)).collect())
-            .ok();
-    }
 }
 
 /// Sends the `HEALTHZ` and `RAFTZ` requests that diagnose a problem, one batch at a time, and collects the
@@ -134,7 +123,12 @@ impl FollowUpTask {
         }
         let raw = std::mem::take(&mut self.raw);
         if let Some(log) = self.log.as_ref().filter(|_| !raw.is_empty()) {
-            log.record(raw);
+            let now = log.clock.now();
+            // Ignore send errors. The recorder reads one entry after every poll, and a poll causes at most one
+            // follow-up, so sending fails only when the recording has ended.
+            log.answers
+                .try_send(raw.into_iter().map(|(subject, reply)| (now, subject, reply)).collect())
+                .ok();
         }
         match self.follow_up.take() {
             Some(follow_up) => (follow_up, std::mem::take(&mut self.replies)),
@@ -163,10 +157,11 @@ async fn collect_replies(
             request_directly(link, &mut collected).await;
         }
     };
+    let denial = OptionFuture::from(link.map(|link| link.denial(question.subject())));
     let requesting = async {
         tokio::select! {
             biased;
-            () = denial(link, question.subject()) => {}
+            Some(()) = denial => {}
             () = requesting => {}
         }
     };
@@ -175,18 +170,6 @@ async fn collect_replies(
         tracing::debug!(?question, replies = collected.replies.len(), "some servers did not respond in time");
     }
     collected
-}
-
-/// Completes when the server denies this subject, so that the request doesn't have to time out.
-async fn denial(link: Option<&FailoverHandle>, subject: String) {
-    if let Some(mut denials) = link.map(FailoverHandle::denials) {
-        while let Ok(denied) = denials.recv().await {
-            if denied == subject {
-                return;
-            }
-        }
-    }
-    std::future::pending().await
 }
 
 /// Connects to each other known server and requests its own health. The reply identifies the server by name
@@ -219,7 +202,7 @@ async fn exchange(
     wanted: usize,
     collected: &mut RawReplies,
 ) {
-    let replies = match OpenRequest::new(question.subject(), payload).send(client).await {
+    let replies = match request::send(client, &question.subject(), payload).await {
         Ok(replies) => replies,
         Err(error) => return tracing::debug!(error, ?question, "cannot send the follow-up request"),
     };

@@ -10,14 +10,15 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
+use super::asset_snapshot::is_same_cluster;
 use super::collect::PING_JSZ;
 use super::connect::FailoverHandle;
-use super::request::{OpenRequest, reply_from, run_blocking};
+use super::request::{first_reply, reply_from, run_blocking};
 use crate::base::name::{Name, bytes, is_subject};
 use crate::decide::diagnosis::Question;
 use crate::decide::impact::{HealthResponse, HealthResponses, HealthRound};
 use crate::observe::asset_snapshot::{
-    ApiReply, AssetSnapshot, Gateways, HealthCheck, HealthPlan, ListDetail, TargetServer,
+    ApiReply, AssetListReply, AssetSnapshot, Gateways, HealthCheck, HealthPlan, ListDetail, TargetServer,
 };
 use crate::shell::clock::Clock;
 
@@ -31,48 +32,187 @@ const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
 /// Which of a server's health errors to report.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum HealthErrors {
+pub(super) enum HealthErrors {
     All,
     /// Omit transient errors, which clear within a second.
     Lasting,
 }
 
-/// Sends requests over a connection. The timeout applies to each request separately, because the number of
+/// Runs health checks over a connection. The timeout applies to each request separately, because the number of
 /// requests grows with the number of accounts.
-pub(crate) struct Requester<'a> {
-    link: &'a FailoverHandle,
+pub(super) struct Requester {
+    link: FailoverHandle,
     limit: Duration,
     has_timed_out: AtomicBool,
 }
 
-impl<'a> Requester<'a> {
-    pub(crate) fn new(link: &'a FailoverHandle, limit: Duration) -> Self {
+impl Requester {
+    pub(super) fn new(link: FailoverHandle, limit: Duration) -> Self {
         Self { link, limit, has_timed_out: AtomicBool::new(false) }
     }
 
-    pub(crate) fn has_timed_out(&self) -> bool {
+    pub(super) fn has_timed_out(&self) -> bool {
         self.has_timed_out.load(Ordering::Relaxed)
     }
 
-    async fn with_timeout<T>(&self, reply: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-        timeout(self.limit, reply).await.unwrap_or_else(|_| {
-            self.has_timed_out.store(true, Ordering::Relaxed);
-            Err(format!("no reply within {}", humantime::format_duration(self.limit)))
+    /// Runs health checks on these servers and adds the results to `snapshot`, which must already contain the
+    /// servers' asset lists.
+    pub(super) async fn add_to(
+        &self,
+        snapshot: &mut AssetSnapshot,
+        targets: &[TargetServer],
+        counted_errors: HealthErrors,
+    ) {
+        let checks = of_each(targets, |target| self.check(target, snapshot, counted_errors)).await;
+        for (target, check) in targets.iter().zip(checks) {
+            snapshot.faults.add_check(target.peer, check);
+        }
+    }
+
+    async fn check_group(
+        &self,
+        group: &[TargetServer],
+        detail: ListDetail,
+        clock: Clock,
+    ) -> Vec<HealthResponse> {
+        let (mut snapshot, mut failures) = (AssetSnapshot::new(clock.now()), Vec::new());
+        for (target, list) in group.iter().zip(of_each(group, |target| self.list(target, detail)).await) {
+            failures.push(list.as_ref().and_then(|list| list.as_ref().err().cloned()));
+            let (Some(list), target) = (list, target.clone()) else { continue };
+            snapshot = run_blocking(move || {
+                snapshot.add(&target, list);
+                snapshot
+            })
+            .await;
+        }
+        let snapshot = &snapshot;
+        let checks = of_each(group, |target| async move {
+            let began = clock.now();
+            (self.check(target, snapshot, HealthErrors::Lasting).await, clock.now().since(began))
+        });
+        // If listing a server's assets failed, treat its health check as failed too, because some accounts may
+        // not have been checked.
+        let response = |((check, took), failure): ((Result<_, _>, _), Option<String>)| HealthResponse {
+            check: check.and_then(|check| failure.map_or(Ok(check), Err)),
+            took,
+        };
+        checks.await.into_iter().zip(failures).map(response).collect()
+    }
+
+    /// Requests a server's streams and, depending on `detail`, its consumers. Returns `None` if the server has
+    /// none, or if its health can't be checked.
+    async fn list(
+        &self,
+        target: &TargetServer,
+        detail: ListDetail,
+    ) -> Option<Result<AssetListReply, String>> {
+        target.health_method().ok().filter(|_| target.totals != Some((0, 0)))?;
+        let requesting = async {
+            self.check_reply_fits(target).await?;
+            self.request_api(PING_JSZ, target.list_request(detail), &target.run).await
+        };
+        Some(requesting.await)
+    }
+
+    async fn check(
+        &self,
+        target: &TargetServer,
+        snapshot: &AssetSnapshot,
+        counted_errors: HealthErrors,
+    ) -> Result<HealthCheck, String> {
+        let plan = HealthPlan::new(target, snapshot)?;
+        let mut first = self.execute(target, &plan).await?;
+        // A healthy peer is briefly not current while many streams or consumers are being created.
+        if counted_errors == HealthErrors::Lasting && first.meta_error.is_some() {
+            sleep(REPEAT_AFTER).await;
+            first = self.execute(target, &plan).await?;
+        }
+        if counted_errors == HealthErrors::All || !first.needs_repeating() {
+            return Ok(first);
+        }
+        sleep(REPEAT_AFTER).await;
+        Ok(match self.execute(target, &plan).await {
+            Ok(second) => second.confirmed_by(&first),
+            Err(_) => first,
         })
     }
-}
 
-/// Runs health checks on these servers and adds the results to `snapshot`, which must already contain the
-/// servers' asset lists.
-pub(crate) async fn add_to(
-    requester: &Requester<'_>,
-    snapshot: &mut AssetSnapshot,
-    targets: &[TargetServer],
-    counted_errors: HealthErrors,
-) {
-    let checks = of_each(targets, |target| check(requester, target, snapshot, counted_errors)).await;
-    for (target, check) in targets.iter().zip(checks) {
-        snapshot.faults.add_check(target.peer, check);
+    async fn execute(&self, target: &TargetServer, plan: &HealthPlan) -> Result<HealthCheck, String> {
+        self.check_reply_fits(target).await?;
+        let mut check = self.healthz(target, HealthPlan::META_REQUEST.to_owned()).await?;
+        if check.unchecked_reason().is_some() {
+            return Ok(check);
+        }
+        let subject = Question::Raft.subject();
+        let payloads: Vec<String> =
+            plan.raftz_accounts().into_iter().map(|it| target.voters_request(it)).collect();
+        let raftz = stream::iter(payloads).map(|payload| self.request_api(&subject, payload, &target.run));
+        let with_a_reason =
+            plan.read_raftz(raftz.buffered(REQUESTS_PER_SERVER).try_collect().await?, &mut check)?;
+        let payloads = plan.account_requests().into_iter().chain(with_a_reason);
+        let mut parts =
+            stream::iter(payloads).map(|payload| self.healthz(target, payload)).buffered(REQUESTS_PER_SERVER);
+        while let Some(part) = parts.try_next().await? {
+            check.merge(part);
+        }
+        Ok(check)
+    }
+
+    async fn healthz(&self, target: &TargetServer, payload: String) -> Result<HealthCheck, String> {
+        let (subject, run) = (Question::Health(target.run.clone()).subject(), target.run.clone());
+        if !is_subject(&subject) {
+            return Err("its server ID is not valid in a subject".to_owned());
+        }
+        let decode = move |json: &mut dyn Read| HealthCheck::read(json, &run).map(Some);
+        self.request(&subject, "$SYS.REQ.SERVER.*.HEALTHZ", &payload, decode).await
+    }
+
+    /// Fails if the reply could exceed `max_payload` on a leaf node connection, which the server would then
+    /// close. In the worst case, a reply lists every replica.
+    async fn check_reply_fits(&self, target: &TargetServer) -> Result<(), String> {
+        let own = self.link.client.server_info();
+        if is_same_cluster(&own, target) || !target.may_exceed(own.max_payload) {
+            return Ok(());
+        }
+        let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
+        match self.request_api::<Gateways>(&subject, "{}".to_owned(), &Name::new(&own.server_id)).await {
+            Ok(reply) if reply.has_gateway_to(&target.cluster) => Ok(()),
+            Ok(_) | Err(_) => Err(format!(
+                "a reply above max_payload ({}) would close a leaf node connection",
+                bytes(own.max_payload as u64)
+            )),
+        }
+    }
+
+    /// Returns the reply from the server with the ID `run`, ignoring other servers with the same name.
+    async fn request_api<D: DeserializeOwned + Send + 'static>(
+        &self,
+        subject: &str,
+        payload: String,
+        run: &Name,
+    ) -> Result<ApiReply<D>, String> {
+        self.request(subject, subject, &payload, reply_from(run.clone())).await
+    }
+
+    /// Returns the first reply that `decode` accepts. `permission` is the subject to show in the error if the
+    /// request is denied.
+    async fn request<T: Send + 'static>(
+        &self,
+        subject: &str,
+        permission: &str,
+        payload: &str,
+        decode: impl Fn(&mut dyn Read) -> Result<Option<T>, String> + Clone + Send + 'static,
+    ) -> Result<T, String> {
+        let denial = self.link.denial(subject.to_owned());
+        let reply = timeout(self.limit, first_reply(&self.link.client, subject, payload, true, decode));
+        tokio::select! {
+            biased;
+            reply = reply => reply.unwrap_or_else(|_| {
+                self.has_timed_out.store(true, Ordering::Relaxed);
+                Err(format!("no reply within {}", humantime::format_duration(self.limit)))
+            }),
+            () = denial => Err(format!("no permission for {permission}")),
+        }
     }
 }
 
@@ -98,12 +238,16 @@ pub(crate) async fn list_and_check(
     clock: Clock,
     limit: Duration,
 ) -> Vec<HealthResponse> {
-    let requester = &Requester::new(link, limit);
+    let requester = Requester::new(link.clone(), limit);
     let mut responses = Vec::new();
     for group in targets.chunk_by(|one, next| one.group == next.group) {
-        let mut first = check_group(requester, group, ListDetail::Streams, clock).await;
-        if need_consumers(group, &mut first) {
-            let second = check_group(requester, group, ListDetail::Consumers, clock).await;
+        let mut first = requester.check_group(group, ListDetail::Streams, clock).await;
+        let checks = group
+            .iter()
+            .zip(&mut first)
+            .filter_map(|(target, it)| Some((target.peer, it.check.as_mut().ok()?)));
+        if HealthCheck::need_consumers(checks) {
+            let second = requester.check_group(group, ListDetail::Consumers, clock).await;
             for (first, second) in first.iter_mut().zip(second) {
                 // If the check with consumers fails, keep any stream errors from the first check.
                 if second.check.is_ok() || first.check.as_ref().is_ok_and(|it| it.health_errors.is_empty()) {
@@ -116,42 +260,6 @@ pub(crate) async fn list_and_check(
     responses
 }
 
-fn need_consumers(group: &[TargetServer], responses: &mut [HealthResponse]) -> bool {
-    let checks =
-        group.iter().zip(responses).filter_map(|(target, it)| Some((target.peer, it.check.as_mut().ok()?)));
-    HealthCheck::need_consumers(checks)
-}
-
-async fn check_group(
-    requester: &Requester<'_>,
-    group: &[TargetServer],
-    detail: ListDetail,
-    clock: Clock,
-) -> Vec<HealthResponse> {
-    let (mut snapshot, mut failures) = (AssetSnapshot::new(clock.now()), Vec::new());
-    for (target, list) in group.iter().zip(of_each(group, |target| list(requester, target, detail)).await) {
-        failures.push(list.as_ref().and_then(|list| list.as_ref().err().cloned()));
-        let (Some(list), target) = (list, target.clone()) else { continue };
-        snapshot = run_blocking(move || {
-            snapshot.add(&target, list);
-            snapshot
-        })
-        .await;
-    }
-    let snapshot = &snapshot;
-    let checks = of_each(group, |target| async move {
-        let began = clock.now();
-        (check(requester, target, snapshot, HealthErrors::Lasting).await, clock.now().since(began))
-    });
-    // If listing a server's assets failed, treat its health check as failed too, because some accounts may
-    // not have been checked.
-    let response = |((check, took), failure): ((Result<_, _>, _), Option<String>)| HealthResponse {
-        check: check.and_then(|check| failure.map_or(Ok(check), Err)),
-        took,
-    };
-    checks.await.into_iter().zip(failures).map(response).collect()
-}
-
 /// Queries the servers concurrently, and returns the results in the order of `targets`.
 async fn of_each<'a, F: Future>(
     targets: &'a [TargetServer],
@@ -159,137 +267,4 @@ async fn of_each<'a, F: Future>(
 ) -> Vec<F::Output> {
     let requests: Vec<F> = targets.iter().map(send_request).collect();
     stream::iter(requests).buffered(CONCURRENCY).collect().await
-}
-
-/// Requests a server's streams and, depending on `detail`, its consumers. Returns `None` if the server has
-/// none, or if its health can't be checked.
-async fn list<D: DeserializeOwned + Send + 'static>(
-    requester: &Requester<'_>,
-    target: &TargetServer,
-    detail: ListDetail,
-) -> Option<Result<ApiReply<D>, String>> {
-    target.health_method().ok().filter(|_| target.totals != Some((0, 0)))?;
-    let requesting = async {
-        check_reply_fits(requester, target).await?;
-        request_api(requester, PING_JSZ, target.list_request(detail), &target.run).await
-    };
-    Some(requesting.await)
-}
-
-async fn check(
-    requester: &Requester<'_>,
-    target: &TargetServer,
-    snapshot: &AssetSnapshot,
-    counted_errors: HealthErrors,
-) -> Result<HealthCheck, String> {
-    let plan = HealthPlan::new(target, snapshot)?;
-    let mut first = execute(requester, target, &plan).await?;
-    // A healthy peer is briefly not current while many streams or consumers are being created.
-    if counted_errors == HealthErrors::Lasting && first.meta_error.is_some() {
-        sleep(REPEAT_AFTER).await;
-        first = execute(requester, target, &plan).await?;
-    }
-    if counted_errors == HealthErrors::All || !first.needs_repeating() {
-        return Ok(first);
-    }
-    sleep(REPEAT_AFTER).await;
-    Ok(match execute(requester, target, &plan).await {
-        Ok(second) => second.confirmed_by(&first),
-        Err(_) => first,
-    })
-}
-
-async fn execute(
-    requester: &Requester<'_>,
-    target: &TargetServer,
-    plan: &HealthPlan,
-) -> Result<HealthCheck, String> {
-    check_reply_fits(requester, target).await?;
-    let mut check = healthz(requester, target, HealthPlan::META_REQUEST.to_owned()).await?;
-    if check.unchecked_reason().is_some() {
-        return Ok(check);
-    }
-    let subject = Question::Raft.subject();
-    let payloads: Vec<String> =
-        plan.raftz_accounts().into_iter().map(|it| target.voters_request(it)).collect();
-    let raftz = stream::iter(payloads).map(|payload| request_api(requester, &subject, payload, &target.run));
-    let with_a_reason =
-        plan.read_raftz(raftz.buffered(REQUESTS_PER_SERVER).try_collect().await?, &mut check)?;
-    let payloads = plan.account_requests().into_iter().chain(with_a_reason);
-    let mut parts = stream::iter(payloads)
-        .map(|payload| healthz(requester, target, payload))
-        .buffered(REQUESTS_PER_SERVER);
-    while let Some(part) = parts.try_next().await? {
-        check.merge(part);
-    }
-    Ok(check)
-}
-
-async fn healthz(
-    requester: &Requester<'_>,
-    target: &TargetServer,
-    payload: String,
-) -> Result<HealthCheck, String> {
-    let (subject, run) = (Question::Health(target.run.clone()).subject(), target.run.clone());
-    if !is_subject(&subject) {
-        return Err("its server ID is not valid in a subject".to_owned());
-    }
-    let decode = move |json: &mut dyn Read| HealthCheck::read(json, &run).map(Some);
-    requester
-        .with_timeout(send_request(requester.link, &subject, "$SYS.REQ.SERVER.*.HEALTHZ", payload, decode))
-        .await
-}
-
-/// Fails if the reply could exceed `max_payload` on a leaf node connection, which the server would then
-/// close. In the worst case, a reply lists every replica.
-async fn check_reply_fits(requester: &Requester<'_>, target: &TargetServer) -> Result<(), String> {
-    let own = requester.link.client.server_info();
-    let is_same_cluster = own.server_id == target.run.as_str()
-        || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster);
-    if is_same_cluster || !target.may_exceed(own.max_payload) {
-        return Ok(());
-    }
-    let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
-    match request_api::<Gateways>(requester, &subject, "{}".to_owned(), &Name::new(&own.server_id)).await {
-        Ok(reply) if reply.has_gateway_to(&target.cluster) => Ok(()),
-        Ok(_) | Err(_) => Err(format!(
-            "a reply above max_payload ({}) would close a leaf node connection",
-            bytes(own.max_payload as u64)
-        )),
-    }
-}
-
-/// Returns the reply from the server with the ID `run`, ignoring other servers with the same name.
-async fn request_api<D: DeserializeOwned + Send + 'static>(
-    requester: &Requester<'_>,
-    subject: &str,
-    payload: String,
-    run: &Name,
-) -> Result<ApiReply<D>, String> {
-    requester
-        .with_timeout(send_request(requester.link, subject, subject, payload, reply_from(run.clone())))
-        .await
-}
-
-/// Returns the first reply that `decode` accepts. `permission` is the subject to show in the error if the
-/// request is denied.
-async fn send_request<T: Send + 'static>(
-    link: &FailoverHandle,
-    subject: &str,
-    permission: &str,
-    payload: String,
-    decode: impl Fn(&mut dyn Read) -> Result<Option<T>, String> + Clone + Send + 'static,
-) -> Result<T, String> {
-    let mut denials = link.denials();
-    let mut reply =
-        std::pin::pin!(OpenRequest::new(subject, payload).compressed().first_reply(&link.client, decode));
-    loop {
-        tokio::select! {
-            biased;
-            reply = &mut reply => return reply,
-            Ok(denied) = denials.recv() => if denied == subject {
-                return Err(format!("no permission for {permission}"));
-            },
-        }
-    }
 }

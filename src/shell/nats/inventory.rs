@@ -11,9 +11,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until};
 
-use super::asset_snapshot;
+use super::asset_snapshot::AssetLister;
 use super::config::ConnectConfig;
-use super::connect::{FailoverHandle, Link, Retry, connect};
+use super::connect::{FailoverHandle, Retry, connect};
 use super::health::{self, HealthErrors, Requester};
 use super::request::run_blocking;
 use crate::decide::alert::AlertTable;
@@ -41,70 +41,60 @@ struct InventoryRefresher {
     clock: Clock,
     /// A watcher's polling connection, whose server is also used for refreshes. `None` for a command.
     observing: Option<FailoverHandle>,
-    link: Option<Link>,
+    lister: Option<AssetLister>,
 }
 
 impl InventoryRefresher {
     fn of_command(config: &ConnectConfig) -> Self {
-        Self { config: config.clone(), clock: Clock::new(), observing: None, link: None }
+        Self { config: config.clone(), clock: Clock::new(), observing: None, lister: None }
     }
 
-    async fn link(&mut self) -> Result<&mut Link, String> {
-        let link = match (self.link.take(), &self.observing) {
-            (Some(link), _) => Ok(link),
+    async fn lister(&mut self) -> Result<&mut AssetLister, String> {
+        let link = match (self.lister.take(), &self.observing) {
+            (Some(lister), _) => Ok(lister.link),
             (None, Some(failover_handle)) => failover_handle.open_sibling("inventory").await,
             (None, None) => connect(&self.config, Retry::Once).await,
         };
-        Ok(self.link.insert(link.map_err(|failure| failure.to_string())?))
+        let link = link.map_err(|failure| failure.to_string())?;
+        Ok(self.lister.insert(AssetLister { link, reply_timeout: self.config.timeout }))
     }
 
     async fn snapshot(&mut self, refresh: &InventoryRefresh, detail: ListDetail) -> AssetSnapshot {
-        let (begun, reply_timeout) = (refresh.begin(self.clock.now()), self.config.timeout);
+        let begun = refresh.begin(self.clock.now());
         if refresh.targets.is_empty() {
             return begun;
         }
-        match self.link().await {
-            Ok(link) => asset_snapshot::collect(link, begun, &refresh.targets, detail, reply_timeout).await,
+        match self.lister().await {
+            Ok(lister) => lister.collect(begun, &refresh.targets, detail).await,
             Err(why) => AssetSnapshot { failures: vec![why], ..begun },
         }
     }
 
     async fn refresh(&mut self, mut refresh: InventoryRefresh) -> RefreshResult {
-        let (snapshot, reply_timeout) =
-            (self.snapshot(&refresh, ListDetail::Configurations).await, self.config.timeout);
+        let snapshot = self.snapshot(&refresh, ListDetail::Configurations).await;
         let (doubts, vanished, mut snapshot, refresh) = run_blocking(move || {
             refresh.targets.retain(|target| snapshot.servers.contains_key(&target.peer));
             let ahead = ConsumersAhead::are_suspected(&snapshot).then_some(ListDetail::Streams);
-            (
-                replication::recheck_detail(&snapshot).max(ahead),
-                refresh.vanished(&snapshot),
-                snapshot,
-                refresh,
-            )
+            let doubts = replication::recheck_detail(&snapshot).max(ahead);
+            (doubts, refresh.vanished(&snapshot), snapshot, refresh)
         })
         .await;
         let again = self.clock.instant(self.clock.now().plus(refresh.allowance()));
         if (!refresh.targets.is_empty() || !vanished.is_empty())
-            && let Ok(link) = self.link().await
+            && let Ok(lister) = self.lister().await
         {
-            let (handle, targets) = (link.failover_handle(), &refresh.targets);
-            health::add_to(
-                &Requester::new(&handle, reply_timeout),
-                &mut snapshot,
-                targets,
-                HealthErrors::All,
-            )
-            .await;
-            asset_snapshot::count_voters(link, &mut snapshot, &refresh.targets, reply_timeout).await;
-            asset_snapshot::explain(link, &mut snapshot, vanished, reply_timeout).await;
+            let requester = Requester::new(lister.link.failover_handle(), lister.reply_timeout);
+            requester.add_to(&mut snapshot, &refresh.targets, HealthErrors::All).await;
+            lister.count_voters(&mut snapshot, &refresh.targets).await;
+            lister.explain(&mut snapshot, vanished).await;
         }
         let Some(detail) = doubts else {
             return run_blocking(move || refresh.finish(&snapshot, &snapshot)).await;
         };
         sleep_until(again).await;
         let mut both = [snapshot, self.snapshot(&refresh, detail).await];
-        if let Some(link) = &mut self.link {
-            both = asset_snapshot::compare(link, both, &refresh.targets, reply_timeout).await;
+        if let Some(lister) = &mut self.lister {
+            both = lister.compare(both, &refresh.targets).await;
         }
         run_blocking(move || refresh.finish(&both[0], &both[1])).await
     }
@@ -118,11 +108,8 @@ pub(crate) async fn current_reports(
     step: &Step,
     alerts: &AlertTable,
 ) -> AssetReports {
-    listing::reports(
-        step,
-        alerts,
-        &collect(config, prefix, &step.view, &GroupNames::default()).await.inventories,
-    )
+    let collected = collect(config, prefix, &step.view, &GroupNames::default()).await;
+    listing::reports(step, alerts, &collected.inventories)
 }
 
 /// The inventories that a command has collected.
@@ -147,8 +134,8 @@ pub(crate) async fn collect(
     // Only a running watcher remembers which replicas an unresponsive server hosts, or which replicas a
     // server had before it restarted.
     let has_failed = view.groups.iter().any(|group| group.size != Some(group.answering));
-    let fetched = match refresher.link().await {
-        Ok(link) => exchange::fetch(&link.failover_handle(), prefix, has_failed).await,
+    let fetched = match refresher.lister().await {
+        Ok(lister) => exchange::fetch(&lister.link.failover_handle(), prefix, has_failed).await,
         Err(_) => None,
     };
     let (has_watcher, mut inventories) =
@@ -207,7 +194,7 @@ impl InventoryTasks {
         let (checked, health_responses) = mpsc::channel(1);
         let (client, failover_handle, limit) = (observing.client.clone(), observing.clone(), config.timeout);
         let mut refresher =
-            InventoryRefresher { config: config.clone(), clock, observing: Some(observing), link: None };
+            InventoryRefresher { config: config.clone(), clock, observing: Some(observing), lister: None };
         let mut tasks = JoinSet::new();
         tasks.spawn(exchange::serve(client, prefix.to_owned(), known));
         tasks.spawn(async move {
@@ -215,7 +202,7 @@ impl InventoryTasks {
                 let refreshed = refresher.refresh(refresh).await;
                 // Disconnect, so that the next refresh follows the polling connection if that has failed
                 // over.
-                refresher.link = None;
+                refresher.lister = None;
                 done.send(refreshed).await.ok();
             }
         });

@@ -133,7 +133,7 @@ impl<P: Transport> Poller<P> {
     /// Returns the address of the server that we poll through. Additional connections should prefer this
     /// address, because we may have failed over from the configured server.
     pub(crate) fn address(&self) -> Option<ServerAddr> {
-        self.failover.as_ref()?.address()
+        self.failover.as_ref()?.failover_handle.address()
     }
 
     /// If a failover interrupted this epoch, waits for the new connection. Returns true if there was a
@@ -156,6 +156,6 @@ impl<P: Transport> Poller<P> {
     /// the majority side of a partition. The set is empty unless a majority of the meta group responds, but
     /// not all of it.
     pub(crate) fn majority(&self) -> watch::Receiver<BTreeSet<String>> {
-        self.failover.as_ref().map_or_else(|| watch::Sender::default().subscribe(), Failover::majority)
+        self.failover.as_ref().map_or(&watch::Sender::default(), |failover| &failover.majority).subscribe()
     }
 }

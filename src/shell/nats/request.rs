@@ -4,69 +4,70 @@ use std::future::ready;
 use std::io::Read;
 
 use async_nats::{Client, HeaderMap, Message};
-use bytes::Bytes;
 use flate2::read::GzDecoder;
-use futures_util::{Stream, StreamExt};
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
 use serde::de::DeserializeOwned;
 
+use super::collect::PING_JSZ;
 use crate::base::name::Name;
 use crate::observe::asset_snapshot::ApiReply;
 
 /// Replies up to this size are decoded inline instead of on another thread.
 const SMALL: usize = 1 << 10;
 
-pub(super) struct OpenRequest {
-    pub(super) subject: String,
-    pub(super) payload: Bytes,
-    pub(super) headers: Option<HeaderMap>,
-    /// Where the replies go; `None` for a new inbox of the client.
-    pub(super) inbox: Option<String>,
+type Replies = BoxStream<'static, Message>;
+
+/// Sends a request, and returns a stream of replies. The stream ends only if there are no responders or the
+/// client is closed, so the caller must limit the time and the number of replies.
+pub(super) async fn send(client: &Client, subject: &str, payload: &str) -> Result<Replies, String> {
+    send_with_inbox(client, client.new_inbox(), subject, payload, false).await
 }
 
-impl OpenRequest {
-    pub(super) fn new(subject: impl Into<String>, payload: impl Into<Bytes>) -> Self {
-        Self { subject: subject.into(), payload: payload.into(), headers: None, inbox: None }
-    }
+/// Requests `JSZ` from all servers outside an epoch, and returns the replies as [`send`] does.
+pub(super) async fn poll(client: &Client) -> Result<Replies, String> {
+    // Use the same number of subject tokens as an epoch's inbox, so that the same permissions apply.
+    send_with_inbox(client, format!("{}.detour.0", client.new_inbox()), PING_JSZ, "", false).await
+}
 
-    /// Asks the servers to compress their replies.
-    pub(super) fn compressed(mut self) -> Self {
-        self.headers.get_or_insert_default().insert("Accept-Encoding", "gzip");
-        self
-    }
-
-    /// Returns the first reply that `decode` accepts. The caller must apply a timeout.
-    pub(super) async fn first_reply<T: Send + 'static>(
-        self,
-        client: &Client,
-        decode: impl Fn(&mut dyn Read) -> Result<Option<T>, String> + Clone + Send + 'static,
-    ) -> Result<T, String> {
-        let mut replies = self.send(client).await?;
-        loop {
-            let reply = replies.next().await.ok_or("no responders for the request")?;
-            let (is_small, decode) = (reply.payload.len() <= SMALL, decode.clone());
-            let decode = move || unpack(&reply, decode);
-            if let Some(value) = if is_small { decode() } else { run_blocking(decode).await }? {
-                return Ok(value);
-            }
+/// Returns the first reply that `decode` accepts. `gzip` asks the servers to compress their replies. The
+/// caller must apply a timeout.
+pub(super) async fn first_reply<T: Send + 'static>(
+    client: &Client,
+    subject: &str,
+    payload: &str,
+    gzip: bool,
+    decode: impl Fn(&mut dyn Read) -> Result<Option<T>, String> + Clone + Send + 'static,
+) -> Result<T, String> {
+    let mut replies = send_with_inbox(client, client.new_inbox(), subject, payload, gzip).await?;
+    loop {
+        let reply = replies.next().await.ok_or("no responders for the request")?;
+        let (is_small, decode) = (reply.payload.len() <= SMALL, decode.clone());
+        let decode = move || unpack(&reply, decode);
+        if let Some(value) = if is_small { decode() } else { run_blocking(decode).await }? {
+            return Ok(value);
         }
     }
+}
 
-    /// Sends the request, and returns a stream of replies. The stream ends only if there are no responders or
-    /// the client is closed, so the caller must limit the time and the number of replies.
-    pub(super) async fn send(
-        self,
-        client: &Client,
-    ) -> Result<impl Stream<Item = Message> + Unpin + use<>, String> {
-        let Self { subject, payload, headers, inbox } = self;
-        let inbox = inbox.unwrap_or_else(|| client.new_inbox());
-        let replies = client.subscribe(inbox.clone()).await.map_err(|error| error.to_string())?;
-        let sent = match headers {
-            Some(headers) => client.publish_with_reply_and_headers(subject, inbox, headers, payload).await,
-            None => client.publish_with_reply(subject, inbox, payload).await,
-        };
-        sent.map_err(|error| error.to_string())?;
-        Ok(replies.take_while(|message| ready(message.status.is_none())))
-    }
+async fn send_with_inbox(
+    client: &Client,
+    inbox: String,
+    subject: &str,
+    payload: &str,
+    gzip: bool,
+) -> Result<Replies, String> {
+    let replies = client.subscribe(inbox.clone()).await.map_err(|error| error.to_string())?;
+    let (subject, payload) = (subject.to_owned(), payload.to_owned().into());
+    let sent = if gzip {
+        let mut headers = HeaderMap::new();
+        headers.insert("Accept-Encoding", "gzip");
+        client.publish_with_reply_and_headers(subject, inbox, headers, payload).await
+    } else {
+        client.publish_with_reply(subject, inbox, payload).await
+    };
+    sent.map_err(|error| error.to_string())?;
+    Ok(replies.take_while(|message| ready(message.status.is_none())).boxed())
 }
 
 /// Returns a decoder that accepts only the reply from the server with the ID `run`.

@@ -19,12 +19,14 @@ use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::wire::decode_jsz;
 use crate::shell::clock::Clock;
 use crate::shell::nats::ask_watcher::watcher_report;
+use crate::shell::nats::asset_snapshot::AssetLister;
 use crate::shell::nats::collect::{CollectorOptions, PING_JSZ, PING_STATSZ};
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::nats::connect::{FailoverHandle, Link, Retry, connect};
+use crate::shell::nats::connect::{FailoverHandle, Retry, connect};
+use crate::shell::nats::health::{HealthErrors, Requester};
 use crate::shell::nats::poller::{PollResult, Poller};
 use crate::shell::nats::request::run_blocking;
-use crate::shell::nats::{asset_snapshot, gate_reports, health, inventory, request};
+use crate::shell::nats::{gate_reports, inventory, request};
 
 /// With `--wait`, the pause before checking again whether the servers can be stopped.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -75,19 +77,8 @@ fn is_transient(failure: &Failure) -> bool {
     matches!(failure.kind(), FailureKind::Unreachable | FailureKind::Disconnected | FailureKind::NoReply)
 }
 
-/// Queries the servers once for the evidence needed to evaluate several stop requests. The `watcher` callback
-/// returns the calling watcher's critical alerts.
-pub(crate) async fn gather<W: Future<Output = WatcherResponse>>(
-    config: &ConnectConfig,
-    clock: Clock,
-    stops: Vec<StopRequest>,
-    prefix: &str,
-    watcher: impl Fn() -> W,
-) -> Result<GateEvidence, Failure> {
-    GateRunner::new(config, clock).gather(stops, prefix, |_| watcher()).await
-}
-
-struct GateRunner {
+/// Collects the evidence for stop requests, over a connection that is reused between attempts.
+pub(super) struct GateRunner {
     config: ConnectConfig,
     clock: Clock,
     connection: Option<(FailoverHandle, Poller)>,
@@ -96,7 +87,7 @@ struct GateRunner {
 }
 
 impl GateRunner {
-    fn new(config: &ConnectConfig, clock: Clock) -> Self {
+    pub(super) fn new(config: &ConnectConfig, clock: Clock) -> Self {
         Self {
             config: config.watching_every(SNAPSHOT_INTERVAL),
             clock,
@@ -110,10 +101,8 @@ impl GateRunner {
             Some(connection) => connection,
             None => {
                 let link = connect(&self.config, Retry::Once).await?;
-                (
-                    link.failover_handle(),
-                    Poller::new(link, &self.config, self.clock, CollectorOptions::default()).await,
-                )
+                let (handle, options) = (link.failover_handle(), CollectorOptions::default());
+                (handle, Poller::new(link, &self.config, self.clock, options).await)
             }
         };
         Ok(self.connection.insert(connection))
@@ -125,15 +114,19 @@ impl GateRunner {
 
     /// Returns the separate connection for listing streams and consumers, opening it if necessary. It prefers
     /// the poller's server, which reaches the most other servers.
-    async fn lists<'a>(&mut self, link: &'a mut Option<Link>) -> Result<&'a mut Link, Failure> {
-        let open = match link.take() {
+    async fn lists<'a>(
+        &mut self,
+        lister: &'a mut Option<AssetLister>,
+    ) -> Result<&'a mut AssetLister, Failure> {
+        let open = match lister.take() {
             Some(open) => open,
             None => {
                 let preferred = self.connection().await?.1.address();
-                connect(&ConnectConfig { preferred, ..self.config.clone() }, Retry::Once).await?
+                let link = connect(&ConnectConfig { preferred, ..self.config.clone() }, Retry::Once).await?;
+                AssetLister { link, reply_timeout: self.config.timeout }
             }
         };
-        Ok(link.insert(open))
+        Ok(lister.insert(open))
     }
 
     async fn attempt(&mut self, stop: &StopRequest, prefix: &str) -> Result<GateDecision, Failure> {
@@ -149,14 +142,16 @@ impl GateRunner {
         Ok(evidence.decision(stop).decided_at(clock.now()))
     }
 
-    async fn gather<W: Future<Output = WatcherResponse>>(
+    /// Queries the servers once for the evidence needed to evaluate several stop requests. The `watcher`
+    /// callback returns a watcher's critical alerts.
+    pub(super) async fn gather<W: Future<Output = WatcherResponse>>(
         &mut self,
         stops: Vec<StopRequest>,
         prefix: &str,
         watcher: impl Fn(FailoverHandle) -> W,
     ) -> Result<GateEvidence, Failure> {
         let (clock, reply_timeout) = (self.clock, self.config.timeout);
-        let (mut collector, mut link) = (EvidenceCollector::new(stops, self.gaps.clone()), None);
+        let (mut collector, mut lister) = (EvidenceCollector::new(stops, self.gaps.clone()), None);
         loop {
             collector = run_blocking(move || {
                 collector.advance(clock.now());
@@ -169,32 +164,26 @@ impl GateRunner {
                 GateRequest::Epoch(polls) => self.epoch(polls).await?,
                 GateRequest::Lists(snapshot, targets, detail) => {
                     let empty = std::mem::replace(snapshot, AssetSnapshot::new(clock.now()));
-                    let link = self.lists(&mut link).await?;
-                    *snapshot = asset_snapshot::collect(link, empty, targets, detail, reply_timeout).await;
+                    *snapshot = self.lists(&mut lister).await?.collect(empty, targets, detail).await;
                 }
                 GateRequest::Voters(snapshot, targets) => {
-                    let link = self.lists(&mut link).await?;
-                    asset_snapshot::count_voters(link, snapshot, targets, reply_timeout).await;
+                    self.lists(&mut lister).await?.count_voters(snapshot, targets).await;
                 }
                 GateRequest::Health(snapshot, targets) => {
-                    let handle = self.lists(&mut link).await?.failover_handle();
-                    check_health(&handle, snapshot, targets, reply_timeout).await;
+                    check_health(self.lists(&mut lister).await?, snapshot, targets).await;
                 }
                 GateRequest::SystemGroups(snapshot, target) => {
-                    let link = self.lists(&mut link).await?;
-                    asset_snapshot::add_system_groups(link, snapshot, &target, reply_timeout).await;
+                    self.lists(&mut lister).await?.add_system_groups(snapshot, &target).await;
                 }
                 GateRequest::Sample(snapshot, targets, scope) => {
-                    let link = self.lists(&mut link).await?;
-                    snapshot.add_sample(asset_snapshot::sample(link, &scope, targets, reply_timeout).await);
+                    snapshot.add_sample(self.lists(&mut lister).await?.sample(&scope, targets).await);
                 }
                 GateRequest::Explain(snapshot, streams) => {
-                    let link = self.lists(&mut link).await?;
-                    asset_snapshot::explain(link, snapshot, streams, reply_timeout).await;
+                    self.lists(&mut lister).await?.explain(snapshot, streams).await;
                 }
                 GateRequest::Watcher(answer) => *answer = watcher(self.failover_handle().await?).await,
                 GateRequest::Inventories(inventories) => {
-                    let handle = self.lists(&mut link).await?.failover_handle();
+                    let handle = self.lists(&mut lister).await?.link.failover_handle();
                     *inventories = inventory::exchange::fetch(&handle, prefix, true).await;
                 }
                 GateRequest::Standalone(servers) => {
@@ -242,19 +231,13 @@ impl GateRunner {
 /// Adds the servers' health checks to the snapshot. A timeout is recorded as a failure, which prevents an OK.
 /// A missing permission is only mentioned in the output, because it could otherwise block every stop
 /// indefinitely.
-async fn check_health(
-    link: &FailoverHandle,
-    snapshot: &mut AssetSnapshot,
-    targets: &[TargetServer],
-    reply_timeout: Duration,
-) {
-    let requester = health::Requester::new(link, reply_timeout);
-    health::add_to(&requester, snapshot, targets, health::HealthErrors::Lasting).await;
+async fn check_health(lister: &AssetLister, snapshot: &mut AssetSnapshot, targets: &[TargetServer]) {
+    let requester = Requester::new(lister.link.failover_handle(), lister.reply_timeout);
+    requester.add_to(snapshot, targets, HealthErrors::Lasting).await;
     if requester.has_timed_out() {
-        let limit = humantime::format_duration(reply_timeout);
-        snapshot
-            .failures
-            .push(format!("a server did not respond to its health check within {limit} (--timeout)"));
+        let limit = humantime::format_duration(lister.reply_timeout);
+        let why = format!("a server did not respond to its health check within {limit} (--timeout)");
+        snapshot.failures.push(why);
     }
 }
 
@@ -311,8 +294,7 @@ async fn ask_directly(link: &FailoverHandle, servers: &mut StandaloneServers) {
     let ask = move |client: Client| {
         let is_wanted = wanted.contains(&PeerId::of_server(&client.server_info().server_name));
         async move {
-            let mut replies =
-                request::OpenRequest::new(PING_JSZ, "").send(is_wanted.then_some(&client)?).await.ok()?;
+            let mut replies = request::send(is_wanted.then_some(&client)?, PING_JSZ, "").await.ok()?;
             timeout(POLL_THROUGH_TIMEOUT, replies.next()).await.ok()?
         }
     };
@@ -322,12 +304,7 @@ async fn ask_directly(link: &FailoverHandle, servers: &mut StandaloneServers) {
 async fn responding(client: &Client, runs: &BTreeSet<Name>) -> BTreeSet<Name> {
     let mut responding = BTreeSet::new();
     let requesting = async {
-        // Use the same number of subject tokens as an epoch's inbox, so that the same permissions apply.
-        let inbox = Some(format!("{}.detour.0", client.new_inbox()));
-        let mut replies = request::OpenRequest { inbox, ..request::OpenRequest::new(PING_JSZ, "") }
-            .send(client)
-            .await
-            .ok()?;
+        let mut replies = request::poll(client).await.ok()?;
         while !runs.is_subset(&responding) {
             responding.extend(decode_jsz(&replies.next().await?.payload).map(|reply| reply.server.id));
         }

@@ -94,8 +94,10 @@ async fn pages(link: &FailoverHandle, prefix: &str, timeout: Duration) -> Option
     let mut packed = Vec::new();
     while packed.len() < BYTES_MAX {
         let inbox = format!("{}-{}", subject(prefix), link.client.new_inbox().rsplit('.').next()?);
-        let query = WatcherQuery::for_large_reply(subject(prefix), packed.len().to_string().into(), timeout);
-        match query.with_inbox(inbox).send(link, |reply| Some(reply.payload)).await {
+        let mut query =
+            WatcherQuery::for_large_reply(subject(prefix), packed.len().to_string().into(), timeout);
+        query.inbox = Some(inbox);
+        match query.send(link, |reply| Some(reply.payload)).await {
             Ok(page) if !page.is_empty() => packed.extend_from_slice(&page),
             _ => break,
         }

@@ -29,8 +29,9 @@ use crate::present::stop_report::StopReport;
 use crate::shell::clock::Clock;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
+use crate::shell::nats::inventory;
 use crate::shell::nats::request::run_blocking;
-use crate::shell::nats::{inventory, stop_gate};
+use crate::shell::nats::stop_gate::GateRunner;
 
 /// The maximum number of queued `impact` and `ok-to-stop` requests.
 const WAITING_MAX: usize = 128;
@@ -85,16 +86,9 @@ impl Rounds {
         let (waiting, requests) = mpsc::channel(WAITING_MAX);
         let (epoch_request, epoch_requests) = mpsc::channel(1);
         let config = ConnectConfig { name: format!("{}-service", config.name), ..config.clone() };
-        let worker = Worker {
-            config,
-            observing,
-            clock,
-            prefix: prefix.to_owned(),
-            names: options.names,
-            epoch_request,
-        };
-        let mut task = JoinSet::new();
-        task.spawn(worker.run(requests));
+        let (prefix, names) = (prefix.to_owned(), options.names);
+        let worker = Worker { config, observing, clock, prefix, names, epoch_request };
+        let task = JoinSet::from_iter([worker.run(requests)]);
         Self { queue: RequestQueue { waiting, options }, epoch_requests, epoch_request: None, _task: task }
     }
 
@@ -188,14 +182,13 @@ impl Worker {
         if stops.len() < batch.len() {
             reports = inventory::current_reports(&self.config, &self.prefix, &step, &table).await;
         }
-        let evidence = match stops[..] {
-            [] => Err(String::new()),
-            _ => {
-                let gathered =
-                    stop_gate::gather(&self.config, self.clock, stops, &self.prefix, || self.own_alerts())
-                        .await;
-                gathered.map_err(|failure| failure.to_string())
-            }
+        let evidence = if stops.is_empty() {
+            Err(String::new())
+        } else {
+            let mut gate = GateRunner::new(&self.config, self.clock);
+            gate.gather(stops, &self.prefix, |_| self.own_alerts())
+                .await
+                .map_err(|failure| failure.to_string())
         };
         let clock = self.clock;
         let (names, view) = (self.names, step.view);
