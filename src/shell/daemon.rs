@@ -134,7 +134,7 @@ pub(crate) async fn watch(
         gate_reports: GateReports::subscribe(&client, &prefix).await,
         aux_state_files,
         inventory,
-        requests: Requests::new(clock).with_rounds(&rounds),
+        requests: Requests::new(clock),
         rounds,
         clients: vec![client.clone()],
         services: Vec::new(),
@@ -522,7 +522,7 @@ impl Driver {
             return;
         }
         for client in self.clients.iter().skip(self.services.len()).cloned() {
-            self.services.push(self.requests.serve(client, self.daemon.pipeline().settings()));
+            self.services.push(self.requests.serve(client, self.daemon.pipeline().settings(), &self.rounds));
         }
     }
 }

@@ -21,7 +21,7 @@ use futures_util::StreamExt;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 
 use crate::base::extended::Extended;
 use crate::base::stamp::millis;
@@ -87,11 +87,9 @@ impl EndpointKind {
         match self {
             Self::Impact => AssetQuery::impact(body).map(Some),
             Self::OkToStop => AssetQuery::ok_to_stop(body).map(Some),
+            _ if is_valid_body(body) => Ok(None),
             Self::View | Self::Alerts | Self::Check | Self::History => {
-                is_valid_body(body).then_some(None).ok_or_else(|| ServiceError {
-                    code: 400,
-                    why: "a request must be empty or a JSON object".into(),
-                })
+                service_error(400, "a request must be empty or a JSON object")
             }
         }
     }
@@ -165,7 +163,9 @@ struct AlertsReply<'a> {
 
 /// The service on one connection. Dropping it ends the service; replies that are on their way are still sent.
 #[derive(Debug)]
-pub(crate) struct Service(JoinHandle<()>);
+pub(crate) struct Service {
+    _task: JoinSet<()>,
+}
 
 /// The micro service requests that are waiting for a response, from both the polling and the alert
 /// connection.
@@ -188,8 +188,6 @@ pub(crate) struct Requests {
     /// The rate limiter for history requests: the current second on the monotonic clock, and the requests in
     /// it.
     history_rate: (i64, u32),
-    /// The queue for `impact` and `ok-to-stop` requests. Without it, those endpoints aren't offered.
-    rounds: Option<RequestQueue>,
 }
 
 impl Requests {
@@ -206,22 +204,12 @@ impl Requests {
             stands_by: false,
             denied: BTreeSet::new(),
             history_rate: (0, 0),
-            rounds: None,
         }
-    }
-
-    /// Enables the `impact` and `ok-to-stop` endpoints.
-    pub(crate) fn with_rounds(self, rounds: &Rounds) -> Self {
-        Self { rounds: Some(rounds.queue.clone()), ..self }
     }
 
     /// Returns the next request.
     pub(crate) async fn next(&mut self) -> Request {
-        match self.incoming.recv().await {
-            Some(incoming) => incoming,
-            // `self` holds a sender, so the channel is never closed.
-            None => std::future::pending().await,
-        }
+        self.incoming.recv().await.expect("`self` holds a sender")
     }
 
     /// Handles a service request, responding immediately if `last` (the latest epoch's result, if still
@@ -322,12 +310,6 @@ impl Requests {
         }
     }
 
-    /// Returns how many requests got an error or no reply.
-    #[cfg(test)]
-    pub(crate) fn refused(&self) -> u64 {
-        self.failed() + self.malformed()
-    }
-
     /// Returns how many valid requests this watcher could not serve.
     pub(crate) fn failed(&self) -> u64 {
         self.error_counts.failed.load(Ordering::Relaxed)
@@ -340,7 +322,7 @@ impl Requests {
 
     /// Offers the service on this connection, in a task of its own: a connection that is stuck delays nothing
     /// else.
-    pub(crate) fn serve(&self, client: Client, settings: &Settings) -> Service {
+    pub(crate) fn serve(&self, client: Client, settings: &Settings, rounds: &Rounds) -> Service {
         let Settings { monitor, prefix, .. } = settings;
         let policy = ReplyPolicy {
             client: client.clone(),
@@ -358,14 +340,11 @@ impl Requests {
             policy: policy.clone(),
             clock: self.clock,
             request_sender: self.request_sender.clone(),
-            rounds: self.rounds.clone(),
+            rounds: rounds.queue.clone(),
             responses: responses.clone(),
             room: room.clone(),
         };
-        let is_offered = |(_, kind): &(_, EndpointKind)| {
-            self.rounds.is_some() || !matches!(kind, EndpointKind::Impact | EndpointKind::OkToStop)
-        };
-        let tasks: Vec<EndpointTask> = ENDPOINTS.into_iter().filter(is_offered).map(task_of).collect();
+        let tasks = ENDPOINTS.map(task_of);
         // Use the random last token of a new inbox as the unique service ID.
         let inbox = client.new_inbox();
         let id = inbox.rsplit('.').next().unwrap_or(&inbox).to_owned();
@@ -376,14 +355,14 @@ impl Requests {
                 tracing::warn!(%error, "cannot start the micro service");
             }
         };
-        Service(tokio::spawn(offered))
+        Service { _task: JoinSet::from_iter([offered]) }
     }
 }
 
 /// Subscribes to all subjects of the service, and handles their requests until the task is aborted.
 async fn offer(
     client: &Client,
-    endpoints: Vec<EndpointTask>,
+    endpoints: [EndpointTask; ENDPOINTS.len()],
     micro: &Arc<MicroService>,
     policy: &ReplyPolicy,
 ) -> Result<(), SubscribeError> {
@@ -401,12 +380,6 @@ async fn offer(
     }
     while tasks.join_next().await.is_some() {}
     Ok(())
-}
-
-impl Drop for Service {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 /// The client that sends replies, and the data for deciding which reply subjects are allowed.
@@ -455,7 +428,7 @@ struct EndpointTask {
     policy: ReplyPolicy,
     clock: Clock,
     request_sender: mpsc::Sender<Request>,
-    rounds: Option<RequestQueue>,
+    rounds: RequestQueue,
     responses: mpsc::Sender<Response>,
     /// What remains of [`WAITING_KIB_MAX`], for all endpoints together.
     room: Arc<Semaphore>,
@@ -480,11 +453,10 @@ impl EndpointTask {
                 responses: self.responses.clone(),
                 error_counts: self.policy.error_counts.clone(),
             };
-            let parsed = incoming.reserve(&self.room).and_then(|()| self.kind.parse(&incoming.body));
-            match (parsed, &self.rounds) {
-                (Err(malformed), _) => incoming.respond(Err(malformed)),
-                (Ok(Some(query)), Some(rounds)) => rounds.push(query, incoming),
-                (Ok(_), _) => {
+            match incoming.reserve(&self.room).and_then(|()| self.kind.parse(&incoming.body)) {
+                Err(malformed) => incoming.respond(Err(malformed)),
+                Ok(Some(query)) => self.rounds.push(query, incoming),
+                Ok(None) => {
                     if let Err(error) = self.request_sender.try_send(incoming) {
                         error.into_inner().respond(service_error(429, BUSY));
                     }
@@ -501,24 +473,19 @@ impl Request {
     fn reserve(&mut self, room: &Arc<Semaphore>) -> Result<(), ServiceError> {
         let size = self.body.len();
         let Some(kib) = u32::try_from(size >> 10).ok().filter(|_| size <= BODY_MAX) else {
-            let why = format!("the request is {size} bytes, but the limit is {BODY_MAX}");
-            return Err(ServiceError { code: 400, why });
+            return service_error(400, &format!("the request is {size} bytes, but the limit is {BODY_MAX}"));
         };
         self.room = room.clone().try_acquire_many_owned(kib).ok();
-        self.room.as_ref().map(drop).ok_or_else(|| ServiceError { code: 429, why: BUSY.into() })
+        if self.room.is_some() { Ok(()) } else { service_error(429, BUSY) }
     }
 
-    fn respond(self, response: Result<Bytes, ServiceError>) {
-        let response = response.and_then(|body| match body.len() {
-            size if size > self.limit => {
-                let (limit, too_large_hint) = (self.limit, self.kind.too_large_hint());
-                service_error(
-                    507,
-                    &format!("the response is {size} bytes, but max_payload is {limit}; {too_large_hint}"),
-                )
-            }
-            _ => Ok(body),
-        });
+    fn respond(self, mut response: Result<Bytes, ServiceError>) {
+        let (size, limit) = (response.as_ref().map_or(0, Bytes::len), self.limit);
+        if size > limit {
+            let hint = self.kind.too_large_hint();
+            let why = format!("the response is {size} bytes, but max_payload is {limit}; {hint}");
+            response = service_error(507, &why);
+        }
         let span = self.pending.span.clone();
         let _request = span.enter();
         let mut counter = response.as_ref().err().map(|error| match error.code {
@@ -535,7 +502,7 @@ impl Request {
     }
 }
 
-fn service_error(code: u16, why: &str) -> Result<Bytes, ServiceError> {
+fn service_error<T>(code: u16, why: &str) -> Result<T, ServiceError> {
     Err(ServiceError { code, why: why.to_owned() })
 }
 

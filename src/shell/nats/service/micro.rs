@@ -5,7 +5,7 @@
 //! permissions. And it stops for good after the first reply that cannot be sent.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_nats::subject::Subject;
@@ -41,14 +41,6 @@ pub(super) enum Verb {
 
 impl Verb {
     pub(super) const ALL: [Self; 3] = [Self::Ping, Self::Info, Self::Stats];
-
-    fn kind(self) -> &'static str {
-        match self {
-            Self::Ping => "io.nats.micro.v1.ping_response",
-            Self::Info => "io.nats.micro.v1.info_response",
-            Self::Stats => "io.nats.micro.v1.stats_response",
-        }
-    }
 
     fn token(self) -> &'static str {
         match self {
@@ -86,12 +78,14 @@ pub(super) struct Endpoint {
     stats: Mutex<EndpointStats>,
 }
 
-#[derive(Debug, Default)]
+/// The statistics of an endpoint, as `$SRV.STATS` reports them. The times are in nanoseconds.
+#[derive(Clone, Debug, Default, Serialize)]
 struct EndpointStats {
-    requests: u64,
-    errors: u64,
+    num_requests: u64,
+    num_errors: u64,
     last_error: String,
-    nanoseconds: u64,
+    processing_time: u64,
+    average_processing_time: u64,
 }
 
 /// A request that waits for its reply.
@@ -130,7 +124,7 @@ pub(super) type Response = (PendingRequest, Result<Bytes, ServiceError>);
 #[derive(Serialize)]
 struct ServiceReply<'a> {
     #[serde(rename = "type")]
-    kind: &'static str,
+    kind: String,
     name: &'static str,
     id: &'a str,
     version: &'a str,
@@ -149,16 +143,7 @@ struct EndpointJson<'a> {
     subject: &'a str,
     queue_group: &'static str,
     #[serde(flatten)]
-    stats: Option<StatsJson>,
-}
-
-#[derive(Serialize)]
-struct StatsJson {
-    num_requests: u64,
-    num_errors: u64,
-    last_error: String,
-    processing_time: u64,
-    average_processing_time: u64,
+    stats: Option<EndpointStats>,
 }
 
 impl MicroService {
@@ -170,15 +155,16 @@ impl MicroService {
         Self { id, version, metadata, started: started.to_string(), endpoints }
     }
 
-    fn describe(&self, verb: Verb) -> ServiceReply<'_> {
+    /// Returns the JSON reply to a `$SRV.PING`, `$SRV.INFO` or `$SRV.STATS` request.
+    pub(super) fn response(&self, verb: Verb) -> Vec<u8> {
         let endpoints = self.endpoints.iter().map(|known| EndpointJson {
             name: known.name,
             subject: &known.subject,
             queue_group: QUEUE,
-            stats: (verb == Verb::Stats).then(|| known.stats()),
+            stats: (verb == Verb::Stats).then(|| known.stats().clone()),
         });
-        ServiceReply {
-            kind: verb.kind(),
+        let reply = ServiceReply {
+            kind: format!("io.nats.micro.v1.{}_response", verb.token().to_lowercase()),
             name: NAME,
             id: &self.id,
             version: &self.version,
@@ -186,25 +172,16 @@ impl MicroService {
             description: (verb == Verb::Info).then_some(DESCRIPTION),
             started: (verb == Verb::Stats).then_some(&self.started),
             endpoints: (verb != Verb::Ping).then(|| endpoints.collect()),
-        }
-    }
-
-    /// Returns the JSON reply to a `$SRV.PING`, `$SRV.INFO` or `$SRV.STATS` request.
-    pub(super) fn response(&self, verb: Verb) -> Result<Vec<u8>, serde_json::Error> {
-        serde_json::to_vec(&self.describe(verb))
+        };
+        serde_json::to_vec(&reply).expect("the reply has only strings and integers")
     }
 
     /// Responds to the requests for `verb` until the subscription ends.
     pub(super) async fn serve(self: Arc<Self>, verb: Verb, mut incoming: Subscriber, policy: ReplyPolicy) {
         while let Some(message) = incoming.next().await {
             let Some(reply) = policy.reply_of(&message) else { continue };
-            let answered = match self.response(verb) {
-                Ok(body) => {
-                    policy.client.publish(reply, body.into()).await.map_err(|error| error.to_string())
-                }
-                Err(error) => Err(error.to_string()),
-            };
-            if let Err(error) = answered {
+            if let Err(error) = policy.client.publish(reply, self.response(verb).into()).await {
+                let error = error.to_string();
                 tracing::debug!(error, verb = verb.token(), "cannot respond to a service discovery request");
                 policy.count_failed();
             }
@@ -218,25 +195,19 @@ impl Endpoint {
     }
 
     pub(super) fn count(&self, response: &Result<Bytes, ServiceError>, took: Duration) {
-        let mut stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner);
-        stats.requests += 1;
+        let mut stats = self.stats();
+        stats.num_requests += 1;
         let took = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        stats.nanoseconds = stats.nanoseconds.saturating_add(took);
+        stats.processing_time = stats.processing_time.saturating_add(took);
+        stats.average_processing_time = stats.processing_time / stats.num_requests;
         if let Err(ServiceError { code, why }) = response {
-            stats.errors += 1;
+            stats.num_errors += 1;
             stats.last_error = format!("{code}:{why}");
         }
     }
 
-    fn stats(&self) -> StatsJson {
-        let stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner);
-        StatsJson {
-            num_requests: stats.requests,
-            num_errors: stats.errors,
-            last_error: stats.last_error.clone(),
-            processing_time: stats.nanoseconds,
-            average_processing_time: stats.nanoseconds.checked_div(stats.requests).unwrap_or(0),
-        }
+    fn stats(&self) -> MutexGuard<'_, EndpointStats> {
+        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -26,7 +26,7 @@ fn micro() -> (MicroService, Arc<Endpoint>) {
 }
 
 fn reply_to(micro: &MicroService, verb: Verb) -> Value {
-    serde_json::from_slice(&micro.response(verb).expect("an answer")).expect("JSON")
+    serde_json::from_slice(&micro.response(verb)).expect("JSON")
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn response_over_max_payload_is_error() {
     request(EndpointKind::View, 10, responses, &requests).respond(Ok(vec![b'x'; 11].into()));
     assert!(sent.try_recv().expect("an answer").1.is_ok());
     let refused = sent.try_recv().expect("an answer").1.expect_err("an error");
-    assert_eq!((refused.code, requests.refused()), (507, 1));
+    assert_eq!((refused.code, requests.failed() + requests.malformed()), (507, 1));
     assert!(refused.why.ends_with("max_payload is 10; run `metawatch view --format json`"), "{refused:?}");
 }
 
@@ -132,7 +132,7 @@ fn request_queue_is_bounded() {
         })
         .count();
     assert_eq!((wanted, requests.waiting.len(), sent.len()), (WAITING_MAX, WAITING_MAX, 1));
-    assert_eq!(requests.refused(), 1_000 - WAITING_MAX as u64);
+    assert_eq!(requests.failed() + requests.malformed(), 1_000 - WAITING_MAX as u64);
 }
 
 #[test]
