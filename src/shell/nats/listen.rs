@@ -149,11 +149,10 @@ pub(crate) async fn listen(
             () = &mut shutdown => return Ok(ListenEnd::Stopped),
             Some(event) = events.recv() => handle_denied_subscription(&event, &alerts_on, &heartbeats_on, &mut listener.heartbeats_denied)?,
             Some(message) = alerts.next() => listener.alert(&message, clock.now(), emit),
-            Some(message) = heartbeats.next() => {
-                let now = clock.now();
-                let reported = heartbeat(&message);
-                if let ListenEvent::Heartbeat(heartbeat) = &reported {
-                    let missed = listener.heartbeat(heartbeat, now, emit);
+            Some(message) = heartbeats.next() => match read::<Heartbeat>(&message.payload) {
+                Ok(heartbeat) => {
+                    let now = clock.now();
+                    let missed = listener.heartbeat(&heartbeat, now, emit);
                     let records = if missed.is_empty() { Vec::new() } else { fetch(&mut history, prefix).await };
                     for incident in &missed {
                         let (at, subject) = (&*heartbeat.timestamp, &*message.subject);
@@ -161,9 +160,10 @@ pub(crate) async fn listen(
                             emit(ListenEvent::Missed { at, subject, incident });
                         }
                     }
+                    emit(ListenEvent::Heartbeat(heartbeat));
                 }
-                emit(reported);
-            }
+                Err(detail) => emit(ListenEvent::Unreadable { subject: &message.subject, detail }),
+            },
             () = wait_until(over) => {
                 let enough = options.count.is_none() && listener.alerts_reported > 0;
                 return Ok(if enough { ListenEnd::Counted } else { ListenEnd::TimedOut });
@@ -209,18 +209,24 @@ impl Listener {
     }
 
     fn alert(&mut self, message: &Message, now: Stamp, emit: &mut dyn FnMut(ListenEvent<'_>)) {
-        let reported = alert(message);
-        if let ListenEvent::Alert { event, subject, .. } = &reported {
-            match self.incidents.event(event, now.since(self.started)) {
-                Novelty::News { .. } if self.is_wanted(event.state) => self.alerts_reported += 1,
-                Novelty::News { .. } | Novelty::Duplicate => return,
-                Novelty::Invalid => {
-                    let detail = format!("{} is not a valid seq", event.seq);
-                    return emit(ListenEvent::Unreadable { subject, detail });
-                }
+        let (subject, raw) = (message.subject.as_str(), &message.payload[..]);
+        let event = match read::<Event>(raw) {
+            Ok(event) => event,
+            Err(detail) => return emit(ListenEvent::Unreadable { subject, detail }),
+        };
+        match self.incidents.event(&event, now.since(self.started)) {
+            Novelty::News { .. } if self.is_wanted(event.state) => {
+                self.alerts_reported += 1;
+                emit(ListenEvent::Alert { subject, event, raw });
+            }
+            Novelty::News { .. } | Novelty::Duplicate => {}
+            Novelty::Invalid => {
+                emit(ListenEvent::Unreadable {
+                    subject,
+                    detail: format!("{} is not a valid seq", event.seq),
+                });
             }
         }
-        emit(reported);
     }
 
     /// Returns the deadline for the next heartbeat, after which heartbeats are reported as missing.
@@ -324,11 +330,8 @@ pub(in crate::shell) fn handle_denied_subscription(
     };
     let hint = format!("add {subject:?} to the user's permissions {{ subscribe: {{ allow: [ … ] }} }}");
     if subject == alerts {
-        return Err(Failure::new(
-            FailureKind::Permission,
-            format!("this user has no permission to subscribe to {subject}"),
-            hint,
-        ));
+        let message = format!("this user has no permission to subscribe to {subject}");
+        return Err(Failure::new(FailureKind::Permission, message, hint));
     }
     if subject == heartbeats && !std::mem::replace(heartbeats_denied, true) {
         tracing::warn!(
@@ -338,21 +341,6 @@ pub(in crate::shell) fn handle_denied_subscription(
         );
     }
     Ok(())
-}
-
-fn alert(message: &Message) -> ListenEvent<'_> {
-    let (subject, raw) = (message.subject.as_str(), &message.payload[..]);
-    match read(raw) {
-        Ok(event) => ListenEvent::Alert { subject, event, raw },
-        Err(detail) => ListenEvent::Unreadable { subject, detail },
-    }
-}
-
-fn heartbeat(message: &Message) -> ListenEvent<'_> {
-    match read(&message.payload) {
-        Ok(heartbeat) => ListenEvent::Heartbeat(heartbeat),
-        Err(detail) => ListenEvent::Unreadable { subject: message.subject.as_str(), detail },
-    }
 }
 
 pub(in crate::shell) fn read<T: serde::de::DeserializeOwned>(payload: &[u8]) -> Result<Box<T>, String> {

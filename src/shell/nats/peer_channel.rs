@@ -243,36 +243,27 @@ impl PeerReceiver {
 
     async fn receive(
         self,
-        subscriptions: Result<PeerSubscriptions, SubscribeError>,
+        mut subscribed: Result<PeerSubscriptions, SubscribeError>,
         mut wanted: watch::Receiver<bool>,
     ) {
-        let mut subscriptions = subscriptions;
         loop {
-            let received = match &mut subscriptions {
-                Ok(subscriptions) => tokio::select! {
-                    biased;
-                    changed = wanted.changed() => match changed {
-                        Ok(()) => None,
-                        Err(_) => return,
-                    },
-                    message = subscriptions.next() => match message {
-                        Some(message) => Some(message),
-                        None => return,
-                    },
-                },
-                Err(error) => {
-                    tracing::error!(%error, "cannot receive messages from other watchers");
-                    return;
-                }
+            let subscriptions = match &mut subscribed {
+                Ok(subscriptions) => subscriptions,
+                Err(error) => return tracing::error!(%error, "cannot receive messages from other watchers"),
             };
-            match received {
-                Some(message) => self.handle_message(&message),
-                // The set of wanted subjects has changed. Subscribe to the new ones before dropping the old,
-                // so that nothing is missed. Duplicate messages are harmless.
-                None => {
+            tokio::select! {
+                biased;
+                changed = wanted.changed() => {
+                    let Ok(()) = changed else { return };
+                    // Subscribe to the new subjects before dropping the old, so that nothing is missed.
+                    // Duplicate messages are harmless.
                     let every = *wanted.borrow_and_update();
-                    subscriptions = self.subscribe(every).await;
+                    subscribed = self.subscribe(every).await;
                 }
+                message = subscriptions.next() => match message {
+                    Some(message) => self.handle_message(&message),
+                    None => return,
+                },
             }
         }
     }
@@ -351,14 +342,7 @@ impl PeerSender {
         report: mpsc::Sender<bool>,
     ) {
         while let Some(messages) = batches.recv().await {
-            let last = messages.len().saturating_sub(1);
-            let mut sent = true;
-            for (index, message) in messages.into_iter().enumerate() {
-                sent = self.send_batch_message(message, index == last).await;
-                if !sent {
-                    break;
-                }
-            }
+            let sent = self.send_batch(messages).await.is_some();
             if !sent {
                 tracing::debug!("cannot send messages to the other watchers");
             }
@@ -368,18 +352,21 @@ impl PeerSender {
         }
     }
 
-    /// Sends one message of a batch and, unless it is the last, waits until the server delivers it back to
-    /// us. Otherwise, on a slow connection, alerts and the active watcher's lease renewals would queue behind
-    /// the entire replicated state.
-    async fn send_batch_message(&mut self, message: PeerMessage, is_last: bool) -> bool {
-        let Some(sent_ns) = self.send(message).await else { return false };
-        // The flush completes when the message is written or the client reconnects. Sending more before then
-        // would only lengthen the queue.
-        if self.client.flush().await.is_err() {
-            return false;
+    /// Sends each message of a batch once the server has delivered the previous one back to us. Otherwise, on
+    /// a slow connection, alerts and the active watcher's lease renewals would queue behind the entire
+    /// replicated state. Returns `None` at the first failure.
+    async fn send_batch(&mut self, messages: Vec<PeerMessage>) -> Option<()> {
+        let mut previous = None;
+        for message in messages {
+            if let Some(sent_ns) = previous {
+                timeout(ECHO_TIMEOUT, self.echoes.wait_for(|echoed| *echoed == sent_ns)).await.ok()?.ok()?;
+            }
+            previous = Some(self.send(message).await?);
+            // The flush completes when the message is written or the client reconnects. Sending more before
+            // then would only lengthen the queue.
+            self.client.flush().await.ok()?;
         }
-        let echoed = self.echoes.wait_for(|echoed| *echoed == sent_ns);
-        is_last || matches!(timeout(ECHO_TIMEOUT, echoed).await, Ok(Ok(_)))
+        Some(())
     }
 
     /// Sends a message, and returns its `sent_ns` if the client accepted it. Nothing is sent while
@@ -394,16 +381,13 @@ impl PeerSender {
         };
         message.sent_ns = self.clock.now().steady_ns();
         message.server = bounded_server_name(self.client.server_info().server_name);
-        match serde_json::to_vec(&Extended { base: &message, extra_fields: RosterFields::of(&message) }) {
-            Ok(bytes) => {
-                let sent = self.client.publish(subject.clone(), bytes.into()).await;
-                sent.is_ok().then_some(message.sent_ns)
-            }
-            Err(error) => {
-                tracing::error!(%error, "cannot encode a message for the other watchers");
-                None
-            }
-        }
+        let bytes =
+            serde_json::to_vec(&Extended { base: &message, extra_fields: RosterFields::of(&message) })
+                .inspect_err(
+                    |error| tracing::error!(%error, "cannot encode a message for the other watchers"),
+                );
+        self.client.publish(subject.clone(), bytes.ok()?.into()).await.ok()?;
+        Some(message.sent_ns)
     }
 }
 
