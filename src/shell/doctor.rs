@@ -10,7 +10,7 @@ mod state;
 pub(crate) mod test_alert;
 mod watcher_subscriptions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_nats::ServerAddr;
@@ -67,7 +67,7 @@ pub(crate) async fn examine_users(
 ) -> Result<ExaminationResult, Failure> {
     let nats = connect(&config.watching_every(watcher.settings.rules.interval), Retry::Once).await?;
     let mut examination = Examination { watcher, config, emit, view: None, system_account: None };
-    examination.connected(Connection::Watching, config, &nats).await;
+    examination.connected(config, &nats).await;
     let clock = Clock::new();
     let prefix = &watcher.settings.prefix;
     let mut subscriptions = WatcherSubscriptions::listen(&nats.client, prefix).await;
@@ -79,27 +79,27 @@ pub(crate) async fn examine_users(
         // Alerts would use the polling connection, whose user has to be replaced anyway because it isn't in
         // the system account. Skip testing its alert permissions.
         None if visibility == Visibility::WrongAccount => {}
-        None => examination.alerts(Connection::Watching, &mut watching, info.as_ref()).await,
+        None => examination.alerts(config, &mut watching, info.as_ref()).await,
         Some(own) => match connect(own, Retry::Once).await {
             Err(failure) => {
                 let text = format!("for alerts: {failure}");
                 (examination.emit)(Item::new("connection", Outcome::Failed, text).next(failure.hint()));
             }
             Ok(nats) => {
-                examination.connected(Connection::Alerts, own, &nats).await;
+                examination.connected(own, &nats).await;
                 subscriptions.subscribe_to_heartbeats(&nats.client, prefix).await;
                 let mut probe = Probe::new(nats, clock).await;
                 let info = user_info(&mut probe).await;
                 examination.excess_permissions(Connection::Alerts, info.as_ref());
-                examination.alerts(Connection::Alerts, &mut probe, info.as_ref()).await;
+                examination.alerts(own, &mut probe, info.as_ref()).await;
                 users.extend(info.map(|info| (Connection::Alerts, info)));
             }
         },
     }
     if visibility == Visibility::WrongAccount {
         (examination.emit)(forwarders::outside("with these credentials, forward would run"));
-    } else if let Some(item) = forwarders(&mut watching, info.as_ref(), prefix).await {
-        (examination.emit)(item);
+    } else {
+        examination.emit_all(forwarders(&mut watching, info.as_ref(), prefix).await);
     }
     (examination.emit)(state::item(&watcher.state).await);
     if visibility == Visibility::WrongAccount {
@@ -108,15 +108,11 @@ pub(crate) async fn examine_users(
     let timeout = (watcher.settings.rules.interval * 2 + HEARTBEAT_DELAY_MAX).clamp(LISTEN[0], LISTEN[1]);
     tokio::time::sleep_until(clock.instant(Stamp::new(0, 0).plus(LISTEN_MIN))).await;
     subscriptions.receive_until(clock.instant(Stamp::new(0, 0).plus(timeout))).await;
-    if let Some(unreachable) = examination
-        .view
-        .as_ref()
-        .and_then(|view| subscriptions.report.clone().named_as_in(view).unreachable_in(view))
+    if let Some(view) = &examination.view
+        && let Some(unreachable) = subscriptions.report.named_as_in(view).unreachable_in(view)
     {
-        let item = Item::new("group", Outcome::Warning, unreachable.description());
-        (examination.emit)(
-            item.next("check the leaf node connections and gateways between this server and that group"),
-        );
+        let next = "check the leaf node connections and gateways between this server and that group";
+        (examination.emit)(Item::new("group", Outcome::Warning, unreachable.description()).next(next));
     }
     let watchers =
         subscriptions.watchers.judge(visibility == Visibility::WithOthers, env!("CARGO_PKG_VERSION"));
@@ -178,8 +174,12 @@ struct Examination<'a> {
 }
 
 impl Examination<'_> {
-    async fn connected(&mut self, connection: Connection, config: &ConnectConfig, nats: &Link) {
-        let info = nats.client.server_info();
+    fn emit_all(&mut self, items: impl IntoIterator<Item = Item>) {
+        items.into_iter().for_each(&mut self.emit);
+    }
+
+    async fn connected(&mut self, config: &ConnectConfig, nats: &Link) {
+        let (connection, info) = (config.role, nats.client.server_info());
         let address = nats.failover_handle().address();
         let tls = info.tls_required || address.as_ref().is_some_and(|address| config.requires_tls(address));
         let address = address.as_ref().map_or("", ServerAddr::as_url_str);
@@ -188,12 +188,8 @@ impl Examination<'_> {
         if let Some(expiry) = jwt_expiry(&config.auth).await {
             (self.emit)(expiry::judge(connection, expiry, Clock::new().now()));
         }
-        for item in listed_servers::items(connection, config, nats).await {
-            (self.emit)(item);
-        }
-        if let Some(item) = nats.failover_handle().failover().await {
-            (self.emit)(item);
-        }
+        self.emit_all(listed_servers::items(config, nats).await);
+        self.emit_all(nats.failover_handle().failover().await);
     }
 
     /// Checks the polling connection: its account, its permissions, and what the servers report.
@@ -224,10 +220,8 @@ impl Examination<'_> {
         if facts.nobody_answers {
             return Visibility::WrongAccount;
         }
-        if let Some(item) = judge::leaf(&server_id, &step.view.servers) {
-            (self.emit)(item);
-        }
-        let denied = self.try_subscriptions(probe, &rights).await;
+        self.emit_all(judge::leaf(&server_id, &step.view.servers));
+        let denied = probe.try_subscriptions(&rights).await;
         for permission in &rights {
             let tried = match permission.trial {
                 Trial::Subscribe if denied.contains(&permission.tried) => Tried::Refused,
@@ -240,16 +234,13 @@ impl Examination<'_> {
             (self.emit)(probe.judge(permission, &tried));
         }
         if facts.heard > 0 {
-            let readings: Vec<ClockReading> = readings(jsz);
+            let (servers, names) = (&step.view.servers, step.view.short_names());
+            let items = judge::versions(servers).into_iter().chain(judge::deadlock(servers));
             let items =
-                judge::versions(&step.view.servers).into_iter().chain(judge::deadlock(&step.view.servers));
-            let items = items.chain(judge::meta_log_loss(&step.view.servers));
-            let items = items.chain(judge::redeclared_stream_loss(&step.view.servers));
+                items.chain(judge::meta_log_loss(servers)).chain(judge::redeclared_stream_loss(servers));
             let items = items.chain(judge::groups(&step)).chain(layout::notes(&step.view.groups));
-            let names = step.view.short_names();
-            for item in items.chain(judge::clocks(&readings)) {
-                (self.emit)(with_short_names(item, &names));
-            }
+            let items = items.chain(judge::clocks(&readings(jsz)));
+            self.emit_all(items.map(|item| with_short_names(item, &names)));
         }
         self.view = (facts.heard > 0).then_some(step.view);
         if denied.contains(&format!("{prefix}.watcher.*")) {
@@ -262,17 +253,14 @@ impl Examination<'_> {
     /// Checks whether the user could damage the cluster, which only a user of the system account can.
     fn excess_permissions(&mut self, connection: Connection, info: Option<&UserInfo>) {
         let info = info.filter(|info| self.system_account.as_ref() == Some(&info.account));
-        if let Some(item) = info.and_then(|info| rights::removal(connection, info)) {
-            (self.emit)(item);
-        }
+        self.emit_all(info.and_then(|info| rights::removal(connection, info)));
     }
 
     /// Checks the connection for alerts: its permissions, and whether anyone receives the alerts.
-    async fn alerts(&mut self, connection: Connection, probe: &mut Probe, info: Option<&UserInfo>) {
-        let prefix = self.watcher.settings.prefix.as_str();
-        let inbox = self.watcher.alerts.as_ref().unwrap_or(self.config).inbox();
-        let rights = rights::of_alerts(connection, inbox, prefix, self.watcher.mode == Mode::Core);
-        let denied = self.try_subscriptions(probe, &rights).await;
+    async fn alerts(&mut self, config: &ConnectConfig, probe: &mut Probe, info: Option<&UserInfo>) {
+        let (connection, prefix) = (config.role, self.watcher.settings.prefix.as_str());
+        let rights = rights::of_alerts(connection, config.inbox(), prefix, self.watcher.mode == Mode::Core);
+        let denied = probe.try_subscriptions(&rights).await;
         let sample = rights::sample_alert(prefix);
         let mut reach = Reach::Unknown("not tested");
         for permission in &rights {
@@ -290,20 +278,12 @@ impl Examination<'_> {
             };
             (self.emit)(probe.judge(permission, &tried));
         }
-        if let Some(item) = info.and_then(rights::replies) {
-            (self.emit)(item);
-        }
+        self.emit_all(info.and_then(rights::replies));
         let account = info.map(|info| info.account.as_str()).filter(|account| !account.is_empty());
         (self.emit)(judge::arrival(&reach, prefix, account));
         if self.watcher.mode == Mode::JetStream {
-            let item = stream(connection, probe, prefix, &reach).await;
-            (self.emit)(item);
+            (self.emit)(stream(connection, probe, prefix, &reach).await);
         }
-    }
-
-    async fn try_subscriptions(&mut self, probe: &mut Probe, rights: &[Right]) -> BTreeSet<String> {
-        let tried = rights.iter().filter(|permission| permission.trial == Trial::Subscribe);
-        probe.subscribe(tried.map(|permission| permission.tried.clone())).await
     }
 }
 

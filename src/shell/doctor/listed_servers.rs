@@ -15,8 +15,8 @@ use crate::shell::nats::connect::{Link, Retry, connect};
 
 /// Reports each configured server that is unreachable, rejects the credentials, or accepts them for the wrong
 /// account.
-pub(super) async fn items(connection: Connection, config: &ConnectConfig, nats: &Link) -> Vec<Item> {
-    let expects_system_account = match connection {
+pub(super) async fn items(config: &ConnectConfig, nats: &Link) -> Vec<Item> {
+    let expects_system_account = match config.role {
         Connection::Watching => nats.failover_handle().is_in_system_account().await == Some(true),
         Connection::Alerts => false,
     };
@@ -28,7 +28,7 @@ pub(super) async fn items(connection: Connection, config: &ConnectConfig, nats: 
         let addresses = if needs_name { None } else { several_addresses(config, server).await };
         let addresses = addresses.unwrap_or_else(|| vec![server.clone()]);
         let tried = addresses.iter().map(|address| authenticate(config, address, expects_system_account));
-        authentication::judge(connection, &join_all(tried).await)
+        authentication::judge(config.role, &join_all(tried).await)
     });
     join_all(trials).await.concat()
 }

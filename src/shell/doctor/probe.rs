@@ -7,18 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_nats::{Client, Message, StatusCode, Subscriber};
-use futures_util::StreamExt;
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::stamp::Stamp;
 use crate::doctor::judge::{Reach, reached};
-use crate::doctor::rights::{Right, SHIPPED_INBOX, Tried, knows_traces, trace_only};
+use crate::doctor::rights::{Right, SHIPPED_INBOX, Trial, Tried, knows_traces, trace_only};
 use crate::doctor::user_info::{USER_INFO, UserInfo};
 use crate::doctor::{Item, Operation};
 use crate::observe::epoch::{Epoch, EpochInput, REPLY_WINDOW};
 use crate::observe::view::History;
 use crate::publish::event::Outgoing;
 use crate::shell::clock::Clock;
+use crate::shell::nats::collect::next_message;
 use crate::shell::nats::connect::{Link, LinkEvent};
 use crate::shell::nats::publish::header_map;
 
@@ -197,11 +197,12 @@ impl Probe {
         self.responses.remove(&number).unwrap_or_default()
     }
 
-    /// Subscribes to each subject, and returns all subjects for which the server has denied a subscription.
-    pub(super) async fn subscribe(&mut self, subjects: impl Iterator<Item = String>) -> BTreeSet<String> {
+    /// Tests the permissions to subscribe, and returns all subjects for which the server has denied a
+    /// subscription.
+    pub(super) async fn try_subscriptions(&mut self, rights: &[Right]) -> BTreeSet<String> {
         let mut subscribers = Vec::new();
-        for subject in subjects {
-            subscribers.push(self.connection.client.subscribe(subject).await);
+        for permission in rights.iter().filter(|permission| permission.trial == Trial::Subscribe) {
+            subscribers.push(self.connection.client.subscribe(permission.tried.clone()).await);
         }
         self.barrier().await;
         let denied = self.denied.iter().filter(|(operation, _)| *operation == Operation::Subscribe);
@@ -236,10 +237,8 @@ impl Probe {
             None => Tried::Skipped(why),
         };
         if !knows_traces(&self.connection.client.server_info().version) {
-            return (
-                by_permissions("not tested, because servers before 2.11 would deliver the test message"),
-                Reach::TooOld,
-            );
+            let why = "not tested, because servers before 2.11 would deliver the test message";
+            return (by_permissions(why), Reach::TooOld);
         }
         let candidates = match &self.destination {
             Some(known) => known.iter().cloned().collect(),
@@ -257,10 +256,8 @@ impl Probe {
             self.destination = Some(Some(destination));
             let responses = self.responses.remove(&number).unwrap_or_default();
             if self.denied.contains(&denied(subject)) {
-                return (
-                    Tried::Refused,
-                    Reach::Unknown("not tested, because this user cannot publish alerts"),
-                );
+                let why = "not tested, because this user cannot publish alerts";
+                return (Tried::Refused, Reach::Unknown(why));
             }
             if responses.no_responders {
                 return (Tried::Granted, Reach::Nobody);
@@ -359,34 +356,20 @@ impl Probe {
 
     /// Handles the next message or connection event. Returns false if nothing arrives before `until`.
     async fn receive(&mut self, until: Instant) -> bool {
-        enum Incoming {
-            Event(LinkEvent),
-            Message(Message),
-        }
-        let Self { connection, subscription, .. } = self;
         let next = async {
             tokio::select! {
                 biased;
-                Some(event) = connection.events.recv() => Incoming::Event(event),
-                Some(message) = next_of(subscription) => Incoming::Message(message),
-                else => std::future::pending().await,
+                Some(event) = self.connection.events.recv() => self.handle_event(event),
+                message = next_message(&mut self.subscription) => self.handle_message(&message),
             }
         };
-        match timeout_at(until, next).await {
-            Ok(Incoming::Event(LinkEvent::PermissionDenied { operation, subject })) => {
-                if operation == Operation::Subscribe && subject.starts_with(&self.inbox) {
-                    self.is_inbox_denied = true;
-                }
-                self.denied.insert((operation, subject));
-                true
-            }
-            Ok(Incoming::Event(_)) => true,
-            Ok(Incoming::Message(message)) => {
-                self.handle_message(&message);
-                true
-            }
-            Err(_) => false,
-        }
+        timeout_at(until, next).await.is_ok()
+    }
+
+    fn handle_event(&mut self, event: LinkEvent) {
+        let LinkEvent::PermissionDenied { operation, subject } = event else { return };
+        self.is_inbox_denied |= operation == Operation::Subscribe && subject.starts_with(&self.inbox);
+        self.denied.insert((operation, subject));
     }
 
     fn handle_message(&mut self, message: &Message) {
@@ -413,12 +396,5 @@ impl Probe {
 
     fn until(&self, duration: Duration) -> Instant {
         self.clock.instant(self.clock.now().plus(duration))
-    }
-}
-
-async fn next_of(subscriber: &mut Option<Subscriber>) -> Option<Message> {
-    match subscriber {
-        Some(subscriber) => subscriber.next().await,
-        None => std::future::pending().await,
     }
 }

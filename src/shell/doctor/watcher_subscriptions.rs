@@ -14,6 +14,7 @@ use crate::message::Heartbeat;
 const MESSAGES_MAX: usize = 10_000;
 
 /// The subscriptions to the messages of other watchers.
+#[derive(Default)]
 pub(super) struct WatcherSubscriptions {
     subscribers: SelectAll<Subscriber>,
     pub(super) watchers: Watchers,
@@ -27,12 +28,7 @@ impl WatcherSubscriptions {
     /// Subscribes to watcher messages and heartbeats on the polling connection.
     pub(super) async fn listen(client: &Client, prefix: &str) -> Self {
         let subscriber = client.subscribe(format!("{prefix}.watcher.*")).await;
-        let mut others = Self {
-            subscribers: select_all(subscriber),
-            watchers: Watchers::default(),
-            system: None,
-            report: WatcherReport::default(),
-        };
+        let mut others = Self { subscribers: select_all(subscriber), ..Self::default() };
         others.subscribe_to_heartbeats(client, prefix).await;
         others
     }
