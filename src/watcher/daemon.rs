@@ -167,7 +167,7 @@ impl Daemon {
         let me = WatcherIdentity::new(instance, name, now.wall_ns());
         let known = restored.clone().unwrap_or_default();
         let mut coordinator = Coordinator::new(me, settings.rules.interval, &settings.prefix, known, now);
-        let aux_state_writes = AuxStateWrites::restore(aux_states, coordinator.aux_states());
+        let aux_state_writes = AuxStateWrites::restore(aux_states, coordinator.election.aux_states());
         let dispatcher = Dispatcher::new(mode, shared, &settings.prefix);
         let mut pipeline = Pipeline::new(settings);
         pipeline.planned_grace = config.planned_grace;
@@ -243,23 +243,23 @@ impl Daemon {
 
     /// The role of this watcher among the others.
     pub(crate) fn role(&self) -> Role {
-        self.coordinator.role()
+        self.coordinator.role
     }
 
     /// Whether this watcher may publish: it is the active one and has not announced its shutdown.
     pub(crate) fn is_active(&self, now: Stamp) -> bool {
-        self.coordinator.is_active(now) && !self.farewell_sent
+        self.coordinator.election.is_active(now) && !self.farewell_sent
     }
 
     /// Whether this watcher responds to NATS service requests. Only watchers that poll the servers do.
     pub(crate) fn answers_requests(&self, now: Stamp) -> bool {
-        self.coordinator.collects(now)
+        self.coordinator.election.collects(now)
     }
 
-    /// The version of the replicated state that this watcher holds.
+    /// This watcher's election, which holds its replicated state.
     #[cfg(test)]
-    pub(crate) fn version(&self) -> Option<&crate::publish::replicated_state::StateVersion> {
-        self.coordinator.version()
+    pub(crate) fn election(&self) -> &crate::watcher::election::Election {
+        &self.coordinator.election
     }
 
     /// The result of the last epoch.
@@ -272,19 +272,13 @@ impl Daemon {
         self.number
     }
 
-    /// The state that the state file should hold.
-    #[cfg(test)]
-    pub(crate) fn kept(&self) -> &ReplicatedState {
-        self.coordinator.to_be_saved()
-    }
-
     /// Takes an input and returns the effects to carry out, in this order.
     pub(crate) fn process(&mut self, wake: Wake, now: Stamp) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.handle_wake(wake, now, &mut effects);
         self.advance(now, &mut effects);
         let mut all = self.advance_inventory(now);
-        self.aux_state_writes.start(self.coordinator.aux_states(), self.phase, now, &mut all);
+        self.aux_state_writes.start(self.coordinator.election.aux_states(), self.phase, now, &mut all);
         all.extend(effects.into_iter().chain(self.lines.drain(..).map(Effect::Log)));
         all
     }
@@ -312,11 +306,11 @@ impl Daemon {
             Wake::Urgent => self.bring_forward(self.opened.plus(EPOCHS_APART_MIN), now),
             Wake::Connected(news) => {
                 self.receive_link_news(&news, now);
-                self.coordinator.reconnected(now);
+                self.coordinator.election.reconnected(now);
                 self.bring_forward(now, now);
             }
-            Wake::Heartbeat(instance) => self.coordinator.receive_heartbeat(&instance, now),
-            Wake::HeartbeatsRefused => self.coordinator.expect_no_heartbeats(),
+            Wake::Heartbeat(instance) => self.coordinator.election.receive_heartbeat(&instance, now),
+            Wake::HeartbeatsRefused => self.coordinator.election.expect_no_heartbeats(),
             Wake::OtherVersion(name) => self.coordinator.receive_other_version(&name, &mut self.lines),
             Wake::CheckWanted => self.bring_forward(self.opened.plus(CHECKS_APART_MIN), now),
             Wake::Peers(messages) => self.receive(messages, now),
@@ -345,12 +339,10 @@ impl Daemon {
             Wake::GateReported(report) => self.pipeline.gate_reports.record(report, now),
             Wake::CredentialsRejected(rejection) => self.rejection = rejection,
             Wake::MalformedRequests(total) => self.loss_counters.malformed_requests = total,
-            Wake::AuxStateSaved(aux_state, result) => self.lines.extend(self.aux_state_writes.ended(
-                self.coordinator.aux_states(),
-                aux_state,
-                result,
-                now,
-            )),
+            Wake::AuxStateSaved(aux_state, result) => {
+                let states = self.coordinator.election.aux_states();
+                self.lines.extend(self.aux_state_writes.ended(states, aux_state, result, now));
+            }
             Wake::Shutdown => {
                 if !matches!(self.phase, Phase::ShuttingDown(_)) {
                     self.phase = Phase::ShuttingDown(now.plus(SHUTDOWN_MAX));
@@ -441,10 +433,10 @@ impl Daemon {
 
     fn heartbeat(&mut self, step: &Step, now: Stamp) -> Option<Effect> {
         let mut heartbeat = Heartbeat {
-            watchers: self.coordinator.watchers(),
+            watchers: self.coordinator.election.watchers(),
             refused: self.refused(),
             lost: self.loss_counters.totals(),
-            unreplicated: self.coordinator.unreplicated(),
+            unreplicated: self.coordinator.unreplicated,
             unsaved: self.persistence.is_failing(),
             ..step.heartbeat.clone()
         };
@@ -514,7 +506,7 @@ impl Daemon {
 
     /// Decides again whether this watcher is active. If it has just become active, it opens an epoch at once.
     fn tick(&mut self, now: Stamp) {
-        self.coordinator.set_fit(!self.persistence.is_failing() && !self.dispatcher.is_refused(now));
+        self.coordinator.election.fit = !self.persistence.is_failing() && !self.dispatcher.is_refused(now);
         let outbox = &mut self.dispatcher.outbox;
         if self.coordinator.tick(&mut self.pipeline, outbox, now, &mut self.lines) {
             self.changed = true;
@@ -527,7 +519,8 @@ impl Daemon {
 
     /// Whether to start a poll (epoch) now. A reserve watcher never polls.
     fn is_due(&self, now: Stamp) -> bool {
-        matches!(self.phase, Phase::Idle(due) if now.has_reached(due)) && self.coordinator.collects(now)
+        matches!(self.phase, Phase::Idle(due) if now.has_reached(due))
+            && self.coordinator.election.collects(now)
     }
 
     /// Whether the current epoch should have ended long ago.
@@ -538,15 +531,16 @@ impl Daemon {
     /// Does everything that is due now, whatever woke the daemon.
     fn advance(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
         if self.is_stuck(now) {
-            self.coordinator.epoch_is_stuck();
+            self.coordinator.stuck = true;
         }
         self.tick(now);
         if self.is_due(now) {
             self.number += 1;
-            if let Some((history, at)) = self.coordinator.take_inherited(now) {
+            if let Some((history, at)) = self.coordinator.election.take_inherited(now) {
                 self.pipeline.inherit(history, at);
             }
-            let documents = &mut AuxDocuments { coordinator: &mut self.coordinator, lines: &mut self.lines };
+            let documents =
+                &mut AuxDocuments { election: &mut self.coordinator.election, lines: &mut self.lines };
             self.runs.restore(self.pipeline.history(), documents, now);
             let plan = self.pipeline.plan(self.number, now, self.timeout);
             self.phase = Phase::Gathering(now, plan.patience);
@@ -577,14 +571,14 @@ impl Daemon {
         self.keep_aux_states(now);
         if std::mem::take(&mut self.changed) {
             let mut state = self.pipeline.replicated_state(self.dispatcher.outbox.iter());
-            let others = self.coordinator.watchers() > 1;
+            let others = self.coordinator.election.watchers() > 1;
             state.history = (others && self.is_active(now)).then(|| self.pipeline.saved_history(now));
-            if self.coordinator.keep(state, now) {
+            if self.coordinator.election.keep(state, now) {
                 self.persistence.change();
             }
         }
         if self.persistence.wants_to_save(self.dispatcher.outbox.next_place()) {
-            effects.push(Effect::Save(Box::new(self.coordinator.to_be_saved().clone())));
+            effects.push(Effect::Save(Box::new(self.coordinator.election.to_be_saved().clone())));
         }
         self.persistence.advance(now, &mut self.lines);
     }
@@ -593,7 +587,8 @@ impl Daemon {
     fn keep_aux_states(&mut self, now: Stamp) {
         let (is_active, is_reserve) = (self.is_active(now), self.role() == Role::Reserve);
         let has_replies = self.current(now).is_some_and(|step| step.view.epoch.informative);
-        let documents = &mut AuxDocuments { coordinator: &mut self.coordinator, lines: &mut self.lines };
+        let documents =
+            &mut AuxDocuments { election: &mut self.coordinator.election, lines: &mut self.lines };
         let outbox = self.changed.then_some(&self.dispatcher.outbox);
         let alerts = (self.changed && is_active).then_some(self.pipeline.alert_table());
         self.history.update(outbox, alerts, documents, now);
@@ -609,12 +604,13 @@ impl Daemon {
     fn advance_inventory(&mut self, now: Stamp) -> Vec<Effect> {
         let (is_active, is_current) = (self.is_active(now), self.current(now).is_some());
         let view = self.last.as_ref().filter(|_| is_current).map(|step| &step.view);
-        let documents = &mut AuxDocuments { coordinator: &mut self.coordinator, lines: &mut self.lines };
+        let documents =
+            &mut AuxDocuments { election: &mut self.coordinator.election, lines: &mut self.lines };
         self.inventory.advance(self.pipeline.keeper(), view, is_active, documents, now)
     }
 
     fn send_to_peers(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
-        let subscribes_to_all = self.coordinator.subscribes_to_all();
+        let subscribes_to_all = self.coordinator.election.subscribes_to_all();
         if std::mem::replace(&mut self.subscribes_to_all, subscribes_to_all) != subscribes_to_all {
             effects.push(Effect::SubscribeToAllPeers(subscribes_to_all));
         }
@@ -622,7 +618,7 @@ impl Daemon {
         if let Some(messages) = self.coordinator.state_messages(now, self.peer_limit, end, &mut self.lines) {
             effects.push(Effect::SendToPeers(messages));
         }
-        if let Some(message) = self.coordinator.due_message(now) {
+        if let Some(message) = self.coordinator.election.due_message(now) {
             effects.push(Effect::SendLatestToPeers(Box::new(message)));
         }
     }
@@ -641,7 +637,7 @@ impl Daemon {
         }
         let saved = self.persistence.is_failing()
             || (self.persistence.is_safe()
-                && self.aux_state_writes.are_done(self.coordinator.aux_states(), self.phase, now));
+                && self.aux_state_writes.are_done(self.coordinator.election.aux_states(), self.phase, now));
         let done = self.farewell_sent && self.coordinator.is_idle() && saved;
         if done || now.has_reached(until) {
             let waiting = self.dispatcher.outbox.waiting();

@@ -59,6 +59,7 @@ mod replication;
 mod send;
 mod timing;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +73,7 @@ use crate::observe::view::{HistoryTimes, SavedHistory};
 use crate::publish::replicated_state::{NAME_MAX, ReplicatedState};
 pub(crate) use aux_state::{AUX_STATE_BYTES_MAX, AuxState, AuxStates};
 pub(crate) use chunk::{Chunk, TooLarge};
-use claims::Claims;
+use claims::{Claim, Claims};
 use competing::CompetingWatchers;
 pub(crate) use message::{Audience, MESSAGE_VERSION, PeerMessage};
 use other_watchers::OtherWatchers;
@@ -162,14 +163,15 @@ pub(crate) struct Election {
     interval: Duration,
     timing: Timing,
     rng: SeededRng,
-    role: Role,
+    pub(crate) role: Role,
     sees_servers: bool,
-    /// Whether this watcher can save its state, and no server has rejected its alerts recently.
-    fit: bool,
+    /// Whether this watcher can save its state, and no server has rejected its alerts recently. An unfit
+    /// watcher resigns if a standby is fit.
+    pub(crate) fit: bool,
     /// The start of the current period in which this watcher has been able to see the servers.
     seeing_since: Option<Stamp>,
     /// Whether we have no permission for the watchers' subjects, and must therefore act as the only watcher.
-    denied: bool,
+    pub(crate) denied: bool,
     /// The server that our messages go through.
     server: String,
     /// When the server first echoed one of our messages on this connection.
@@ -201,13 +203,15 @@ pub(crate) struct Election {
     others: OtherWatchers,
     standbys: Vec<String>,
     replication: Replication,
-    /// Replicated states from earlier active watchers, whose alerts we must merge into ours now that we are
-    /// active.
-    to_merge: Vec<ReplicatedState>,
+    /// Replicated states that diverged from ours, for example in a partition, and that no active watcher has
+    /// merged yet. The caller must take them and merge their alerts when this watcher becomes active.
+    pub(crate) to_merge: Vec<ReplicatedState>,
     resigned: bool,
     ticked: Option<Stamp>,
-    notices: Vec<Notice>,
-    refused: u64,
+    /// The election events that the caller has yet to take and log.
+    pub(crate) notices: Vec<Notice>,
+    /// How many messages from watchers were rejected because they were invalid or exceeded a limit.
+    pub(crate) refused: u64,
 }
 
 impl Election {
@@ -261,12 +265,6 @@ impl Election {
         self.timing.pace()
     }
 
-    /// Records whether this watcher is fit to be active: it can save its state, and no server has rejected
-    /// its alerts recently. An unfit watcher resigns if a standby is fit.
-    pub(crate) fn set_fit(&mut self, fit: bool) {
-        self.fit = fit;
-    }
-
     /// Records that our state knows the servers from before a restart. It can then show a loss itself, and must not
     /// yield to an older state, which may never have seen the lost streams.
     pub(crate) fn record_server_restart(&mut self) {
@@ -275,14 +273,9 @@ impl Election {
         }
     }
 
-    /// Records whether the server denies us permission for the watchers' subjects.
-    pub(crate) fn set_denied(&mut self, denied: bool) {
-        self.denied = denied;
-    }
-
     /// Records that we can't receive heartbeats. Until a heartbeat arrives, we trust a watcher's claim to be
     /// active without requiring its heartbeats.
-    pub(crate) fn set_heartbeats_denied(&mut self) {
+    pub(crate) fn expect_no_heartbeats(&mut self) {
         self.claims.expect_no_heartbeats();
     }
 
@@ -307,12 +300,6 @@ impl Election {
         let waited = self.seeing_since.is_some_and(|since| now.since(since) > limit);
         let follows = matches!(self.role, Role::Standby | Role::Reserve);
         self.denied || (self.joined.is_none() && waited && !follows)
-    }
-
-    /// The role as of the last [`Self::tick`].
-    #[cfg(test)]
-    pub(crate) fn role(&self) -> Role {
-        self.role
     }
 
     /// Whether this watcher may publish now.
@@ -345,42 +332,25 @@ impl Election {
         if self.role == Role::Active {
             return Some(&self.me.name);
         }
-        self.claims.leader(self.timing, self.interval, now).map(|claim| claim.message.name.as_str())
+        self.leader(now).map(|claim| claim.message.name.as_str())
     }
 
     /// Returns the server to which another active watcher is connected. This distinguishes sidecars, which
     /// share a name.
     pub(crate) fn active_server(&self, now: Stamp) -> Option<&str> {
-        let claim = self.claims.leader(self.timing, self.interval, now)?;
+        let claim = self.leader(now)?;
         Some(claim.message.server.as_str()).filter(|server| !server.is_empty())
     }
 
     /// Whether another watcher is active, sees the servers, and has sent its last message on time.
     pub(crate) fn active_sees_servers(&self, now: Stamp) -> bool {
-        let claim = self.claims.leader(self.timing, self.interval, now);
-        claim.is_some_and(|claim| claim.message.sees_servers && now.since(claim.at) <= self.pace())
+        self.leader(now).is_some_and(|claim| claim.message.sees_servers && now.since(claim.at) <= self.pace())
     }
 
     /// The approximate number of watchers, including this one. A reserve that has died is still counted for a
     /// while, because reserves rarely send messages.
     pub(crate) fn watchers(&self) -> u64 {
         if self.subscribes_to_all() { self.others.len() as u64 + 1 } else { self.watchers }
-    }
-
-    /// How many messages from watchers were rejected because they were invalid or exceeded a limit.
-    pub(crate) fn refused(&self) -> u64 {
-        self.refused
-    }
-
-    /// Returns and clears the election events that should be logged.
-    pub(crate) fn take_notices(&mut self) -> Vec<Notice> {
-        std::mem::take(&mut self.notices)
-    }
-
-    /// Takes the replicated states that diverged from ours, for example in a partition, and that no active
-    /// watcher has merged yet. The caller must merge their alerts on becoming active.
-    pub(crate) fn take_unmerged(&mut self) -> Vec<ReplicatedState> {
-        std::mem::take(&mut self.to_merge)
     }
 
     /// The version of the replicated state that this watcher holds.
@@ -461,31 +431,33 @@ impl Election {
             self.notices.push(Notice::WithoutHeartbeats(name));
             self.start_takeover_timer(now);
         }
-        match self.claims.leader(self.timing, self.interval, now).map(|claim| claim.message.clone()) {
-            Some(leader) if self.role == Role::Active => {
-                if leader.active_rank() > (self.own_term(), self.own_rank()) {
-                    self.follow(&leader, now);
-                } else {
-                    self.lead(now);
-                }
+        match self.leader(now).map(|claim| claim.message.clone()) {
+            Some(leader) if self.role == Role::Active && self.is_outranked_by(&leader) => {
+                self.follow(&leader, now)
             }
+            Some(_) | None if self.role == Role::Active => self.lead(now),
             Some(leader) => {
                 self.follow(&leader, now);
                 self.bridge(now);
             }
-            None if self.role == Role::Active => self.lead(now),
             None => self.contend(now),
         }
         self.fresh &= self.role == Role::Joining;
         self.role
     }
 
+    /// Returns the claim of the other watcher that we accept as active.
+    fn leader(&self, now: Stamp) -> Option<&Claim> {
+        self.claims.leader(self.timing, self.interval, now)
+    }
+
     fn own_term(&self) -> u64 {
         self.replication.version().map_or(0, |version| version.term)
     }
 
-    fn own_rank(&self) -> std::cmp::Reverse<(i64, &str)> {
-        std::cmp::Reverse((self.me.started_ns, &self.me.instance))
+    /// Whether this active watcher must yield to the active watcher that sent `message`.
+    fn is_outranked_by(&self, message: &PeerMessage) -> bool {
+        message.active_rank() > (self.own_term(), Reverse((self.me.started_ns, &self.me.instance)))
     }
 
     fn expire(&mut self, now: Stamp) {

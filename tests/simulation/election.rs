@@ -185,7 +185,7 @@ fn forged_watchers_do_not_cause_takeover() {
         }
     }
     assert!(fleet.watchers[active].election.watchers() <= 4_097, "they are not remembered without limit");
-    assert!(fleet.watchers[active].election.refused() > 0, "and counted");
+    assert!(fleet.watchers[active].election.refused > 0, "and counted");
     fleet.pass(60_000);
     assert_eq!(fleet.active(), [active]);
 }

@@ -9,12 +9,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use super::coordinator::Coordinator;
 use super::{AuxState, Effect, Phase, SHUTDOWN_MAX};
 use crate::base::log::Line;
 use crate::base::name::parser_error;
 use crate::base::stamp::Stamp;
-use crate::watcher::election::{AUX_STATE_BYTES_MAX, AuxStates};
+use crate::watcher::election::{AUX_STATE_BYTES_MAX, AuxStates, Election};
 
 /// The content of each auxiliary file (inventory, incident history, restart records) at startup; `None` if
 /// the file was missing or unreadable.
@@ -46,7 +45,7 @@ impl Write {
 
 /// Converts the auxiliary states from and to JSON, and logs what cannot be converted.
 pub(super) struct AuxDocuments<'a> {
-    pub(super) coordinator: &'a mut Coordinator,
+    pub(super) election: &'a mut Election,
     pub(super) lines: &'a mut Vec<Line>,
 }
 
@@ -56,14 +55,14 @@ impl AuxDocuments<'_> {
     /// watchers.
     pub(super) fn keep(&mut self, aux_state: AuxState, document: &impl Serialize) {
         if let Some(content) = self.encode(aux_state, document) {
-            self.coordinator.keep_aux_state(aux_state, content);
+            self.election.keep_aux_state(aux_state, content);
         }
     }
 
     /// Like [`Self::keep`], but only writes the file.
     pub(super) fn save(&mut self, aux_state: AuxState, document: &impl Serialize) {
         if let Some(content) = self.encode(aux_state, document) {
-            self.coordinator.aux_states().refresh(aux_state, content);
+            self.election.aux_states().refresh(aux_state, content);
         }
     }
 
@@ -82,7 +81,7 @@ impl AuxDocuments<'_> {
     /// Parses the inventory, incident history or restart records, if a new copy has been loaded from disk or
     /// received from another watcher since the last call.
     pub(super) fn take<T: DeserializeOwned>(&mut self, aux_state: AuxState) -> Option<T> {
-        let content = self.coordinator.aux_states().take_unread(aux_state)?;
+        let content = self.election.aux_states().take_unread(aux_state)?;
         let read = serde_json::from_str(content.get());
         if let Err(error) = &read {
             let (name, why) = (aux_state.name(), parser_error(error));

@@ -4,22 +4,16 @@
 //! other watchers to the pipeline and the outbox. **Invariant:** an event is replicated before it is
 //! published, unless replication times out.
 
-use std::sync::Arc;
 use std::time::Duration;
-
-use serde_json::value::RawValue;
 
 use super::effect::LinkNews;
 use crate::base::log::Line;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
-use crate::observe::view::{HistoryTimes, SavedHistory};
 use crate::pipeline::Pipeline;
 use crate::publish::outbox::Outbox;
 use crate::publish::replicated_state::ReplicatedState;
-use crate::watcher::election::{
-    AuxState, AuxStates, Election, Notice, PeerMessage, Role, StateUpdate, WatcherIdentity,
-};
+use crate::watcher::election::{Election, Notice, PeerMessage, Role, StateUpdate, WatcherIdentity};
 
 /// After this many consecutive epochs without any reply, the active watcher lets a standby take over.
 const BLIND_EPOCHS: u32 = 2;
@@ -31,16 +25,17 @@ const SHARED_WITHIN: Duration = Duration::from_secs(1);
 /// The role of one watcher among the others, and its messages to them.
 #[derive(Clone, Debug)]
 pub(super) struct Coordinator {
-    election: Election,
+    pub(super) election: Election,
     /// The common prefix of the subjects for messages between watchers.
     subjects: String,
     heartbeats: String,
     blind_epochs: u32,
-    /// Whether the current epoch is still running long after its timeout.
-    stuck: bool,
+    /// Whether the current epoch is still running long after its timeout, so that another watcher should take over.
+    pub(super) stuck: bool,
     /// When the alert connection was lost; `None` while it is up.
     alerts_disconnected_since: Option<Stamp>,
-    role: Role,
+    /// The role as of the last [`Self::tick`].
+    pub(super) role: Role,
     /// How many message batches are being sent to other watchers.
     batches_in_flight: u32,
     /// The replication in progress covers all events before this outbox position.
@@ -56,7 +51,7 @@ pub(super) struct Coordinator {
     warned_too_large: bool,
     warned_other_version: bool,
     /// How often the replicated state was too large to be sent to the other watchers.
-    unreplicated: u64,
+    pub(super) unreplicated: u64,
     /// How many messages were received from watchers with an incompatible protocol version.
     other_versions: u64,
 }
@@ -91,49 +86,9 @@ impl Coordinator {
         }
     }
 
-    /// Whether this watcher is the active one and may publish.
-    pub(super) fn is_active(&self, now: Stamp) -> bool {
-        self.election.is_active(now)
-    }
-
-    /// The role as of the last [`Self::tick`].
-    pub(super) fn role(&self) -> Role {
-        self.role
-    }
-
-    /// Whether this watcher polls the servers.
-    pub(super) fn collects(&self, now: Stamp) -> bool {
-        self.election.collects(now)
-    }
-
-    pub(super) fn active_sees_servers(&self, now: Stamp) -> bool {
-        self.election.active_sees_servers(now)
-    }
-
-    /// Whether this watcher subscribes to the subjects of all other watchers.
-    pub(super) fn subscribes_to_all(&self) -> bool {
-        self.election.subscribes_to_all()
-    }
-
-    /// The version of the replicated state that this watcher holds.
-    #[cfg(test)]
-    pub(super) fn version(&self) -> Option<&crate::publish::replicated_state::StateVersion> {
-        self.election.version()
-    }
-
-    /// The approximate number of watchers, including this one.
-    pub(super) fn watchers(&self) -> u64 {
-        self.election.watchers()
-    }
-
     /// How many watcher messages were rejected or had an incompatible version.
     pub(super) fn refused(&self) -> u64 {
-        self.election.refused() + self.other_versions
-    }
-
-    /// How often the replicated state was too large to be sent to the other watchers.
-    pub(super) fn unreplicated(&self) -> u64 {
-        self.unreplicated
+        self.election.refused + self.other_versions
     }
 
     /// When to call [`Self::tick`] if no message arrives first: to send a message, or to stop waiting for
@@ -147,12 +102,12 @@ impl Coordinator {
     /// Handles a reconnect or a permissions error on the polling connection.
     pub(super) fn receive_link_news(&mut self, news: &LinkNews, lines: &mut Vec<Line>) {
         match news {
-            LinkNews::Connected => self.election.set_denied(false),
+            LinkNews::Connected => self.election.denied = false,
             LinkNews::Refused { subject, publish: false } if *subject == self.heartbeats => {
-                self.expect_no_heartbeats();
+                self.election.expect_no_heartbeats();
             }
             LinkNews::Refused { subject, publish } if subject.starts_with(&self.subjects) => {
-                self.election.set_denied(true);
+                self.election.denied = true;
                 let permission = if *publish { "publish" } else { "subscribe" };
                 self.warn_isolated(
                     &format!("add \"{}*\" to the user's {permission} permissions", self.subjects),
@@ -161,21 +116,6 @@ impl Coordinator {
             }
             LinkNews::Refused { .. } => {}
         }
-    }
-
-    /// Records that the polling connection has reconnected.
-    pub(super) fn reconnected(&mut self, now: Stamp) {
-        self.election.reconnected(now);
-    }
-
-    pub(super) fn receive_heartbeat(&mut self, instance: &str, now: Stamp) {
-        self.election.receive_heartbeat(instance, now);
-    }
-
-    /// Records that we can't receive heartbeats, so that we don't take their absence to mean that the active
-    /// watcher is hung.
-    pub(super) fn expect_no_heartbeats(&mut self) {
-        self.election.set_heartbeats_denied();
     }
 
     /// Counts a message from a watcher with an incompatible version, and warns the first time.
@@ -253,18 +193,6 @@ impl Coordinator {
         self.blind_epochs = if has_replies { 0 } else { self.blind_epochs.saturating_add(1) };
     }
 
-    /// Records that the current epoch is still running long after its timeout, so that another watcher can
-    /// take over.
-    pub(super) fn epoch_is_stuck(&mut self) {
-        self.stuck = true;
-    }
-
-    /// Records whether this watcher is fit to be active: it can save its state, and no server has rejected
-    /// its alerts recently.
-    pub(super) fn set_fit(&mut self, fit: bool) {
-        self.election.set_fit(fit);
-    }
-
     /// Records whether there is a connection for alerts.
     pub(super) fn set_alert_connection(&mut self, up: bool, now: Stamp) {
         self.alerts_disconnected_since = if up { None } else { self.alerts_disconnected_since.or(Some(now)) };
@@ -281,7 +209,7 @@ impl Coordinator {
     ) -> bool {
         if self.alerts_disconnected_since.is_some() {
             // Heartbeats are received on the alert connection, so none can arrive while it is down.
-            self.expect_no_heartbeats();
+            self.election.expect_no_heartbeats();
         }
         let cannot_publish =
             self.alerts_disconnected_since.is_some_and(|since| now.since(since) > ALERTS_DISCONNECTED_MAX);
@@ -295,7 +223,7 @@ impl Coordinator {
                         has echo disabled";
             self.warn_isolated(hint, lines);
         }
-        let notices = self.election.take_notices();
+        let notices = std::mem::take(&mut self.election.notices);
         let resigned = notices.contains(&Notice::Resigned);
         lines.extend(notices.into_iter().map(line_of_notice));
         pipeline.set_active(role == Role::Active);
@@ -318,7 +246,7 @@ impl Coordinator {
             // Forget the failed polls. A reserve doesn't poll, so no successful poll would ever clear them.
             (self.blind_epochs, self.stuck) = (0, false);
         }
-        for state in self.election.take_unmerged() {
+        for state in std::mem::take(&mut self.election.to_merge) {
             Self::merge(state, pipeline, outbox, now);
         }
         // Reset the replication progress, because states sent before the role change belong to an earlier
@@ -349,37 +277,6 @@ impl Coordinator {
             )),
             Role::Joining | Role::Standby | Role::Candidate | Role::Active => None,
         }
-    }
-
-    /// Stores the current alerts and undelivered events for saving and replication. Returns true if they have
-    /// changed.
-    pub(super) fn keep(&mut self, state: ReplicatedState, now: Stamp) -> bool {
-        self.election.keep(state, now)
-    }
-
-    pub(super) fn keep_aux_state(&mut self, aux_state: AuxState, content: Arc<RawValue>) {
-        self.election.keep_aux_state(aux_state, content);
-    }
-
-    pub(super) fn aux_states(&mut self) -> &mut AuxStates {
-        self.election.aux_states()
-    }
-
-    /// Takes the server history (which servers exist, and when each last responded) received from the active
-    /// watcher, for use when this watcher starts polling.
-    pub(super) fn take_inherited(&mut self, now: Stamp) -> Option<(SavedHistory, HistoryTimes)> {
-        self.election.take_inherited(now)
-    }
-
-    /// The state to write to the state file.
-    pub(super) fn to_be_saved(&self) -> &ReplicatedState {
-        self.election.to_be_saved()
-    }
-
-    /// Returns the election message that is due to be sent to the other watchers, if any, and counts it as
-    /// sent.
-    pub(super) fn due_message(&mut self, now: Stamp) -> Option<PeerMessage> {
-        self.election.due_message(now)
     }
 
     /// Returns the messages that replicate the state, if it must be sent now. Each fits in `max_payload`

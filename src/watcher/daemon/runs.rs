@@ -69,8 +69,8 @@ impl KeptRuns {
     /// current as long as the active watcher reports that it sees the servers.
     pub(super) fn confirm_shared(&mut self, documents: &mut AuxDocuments<'_>, now: Stamp) {
         self.newest = None;
-        if self.is_confirmation_due(now) && documents.coordinator.active_sees_servers(now) {
-            let held = documents.coordinator.aux_states().held(AuxState::Runs);
+        if self.is_confirmation_due(now) && documents.election.active_sees_servers(now) {
+            let held = documents.election.aux_states().held(AuxState::Runs);
             if let Some(runs) = held.and_then(|held| serde_json::from_str::<SavedRuns>(held.get()).ok()) {
                 self.confirm(&runs.confirmed(now), documents, now);
             }

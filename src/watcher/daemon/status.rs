@@ -102,7 +102,7 @@ impl Daemon {
     pub(crate) fn current(&self, now: Stamp) -> Option<&Step> {
         let limit = FRESH.max(self.pipeline.settings().rules.interval * 4);
         let last = self.last().filter(|last| now.since(last.view.epoch.closed) <= limit);
-        last.filter(|_| self.coordinator.collects(now))
+        last.filter(|_| self.coordinator.election.collects(now))
     }
 
     /// Returns the values for the metrics. `reconnects` is how often the polling connection was
@@ -186,14 +186,14 @@ impl Daemon {
         let outbox = self.outbox();
         PublishingStatus {
             role: self.role().as_str(),
-            watchers: self.coordinator.watchers(),
+            watchers: self.coordinator.election.watchers(),
             prefix: self.pipeline.settings().prefix.clone(),
             connected: self.dispatcher.is_connected(),
             sent: outbox.delivered(),
             waiting: outbox.waiting() as u64,
             lost: outbox.dropped(),
             losses: self.loss_counters.totals(),
-            unreplicated: self.coordinator.unreplicated(),
+            unreplicated: self.coordinator.unreplicated,
             unsaved: self.persistence.is_failing(),
         }
     }

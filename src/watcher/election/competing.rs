@@ -64,7 +64,7 @@ impl PeerMessage {
 impl Election {
     /// Returns the active watcher's last message, if we are a standby and that message is still recent.
     pub(super) fn recent_active_message(&self, now: Stamp) -> Option<&PeerMessage> {
-        let claim = self.claims.leader(self.timing, self.interval, now)?;
+        let claim = self.leader(now)?;
         let is_fresh = now.since(claim.at) <= self.timing.with(claim.message.interval_ms).listening();
         (self.role == Role::Standby && is_fresh).then_some(&claim.message)
     }

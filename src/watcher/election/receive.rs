@@ -82,8 +82,7 @@ impl Election {
             }
             return update;
         }
-        let leader = self.claims.leader(self.timing, self.interval, now);
-        if leader.is_none_or(|leader| leader.message.instance != sender) {
+        if self.leader(now).is_none_or(|leader| leader.message.instance != sender) {
             return StateUpdate::Nothing;
         }
         let inherits = !self.collects(now);
@@ -120,7 +119,7 @@ impl Election {
         if self.replication.is_of_newcomer(message.origin_ns, now) {
             // Following this watcher would replace our record of the streams with its own, and hide their loss.
             // It steps down once we are active in a higher term.
-            if self.role == Role::Active && message.active_rank() > (self.own_term(), self.own_rank()) {
+            if self.role == Role::Active && self.is_outranked_by(message) {
                 self.become_active(now);
             }
             return;
@@ -132,8 +131,7 @@ impl Election {
         if self.role == Role::Active {
             return;
         }
-        let leader = self.claims.leader(self.timing, self.interval, now);
-        if leader.is_some_and(|leader| leader.message.instance == message.instance) {
+        if self.leader(now).is_some_and(|leader| leader.message.instance == message.instance) {
             self.watchers = self.watchers.saturating_mul(3).checked_div(4).unwrap_or(1).max(message.watchers);
             self.standbys.clone_from(&message.standbys);
             self.restart_takeover_timer(now);

@@ -19,7 +19,6 @@ impl Election {
     /// Builds the message that announces this watcher's current role and state version.
     pub(super) fn message_now(&self, now: Stamp) -> PeerMessage {
         let active = self.role == Role::Active;
-        let leader = || self.claims.leader(self.timing, self.interval, now);
         let lacks = |version: &Option<StateVersion>| {
             (version.is_some() && version.as_ref() != self.replication.version())
                 || self.replication.aux_states.is_missing()
@@ -46,7 +45,7 @@ impl Election {
             version: self.replication.version().cloned(),
             origin_ns: self.replication.origin_ns(),
             unmerged: self.replication.unmerged().cloned(),
-            lacks_state: (follows && leader().is_some_and(|leader| lacks(&leader.message.version)))
+            lacks_state: (follows && self.leader(now).is_some_and(|leader| lacks(&leader.message.version)))
                 || (self.role == Role::Candidate && self.replication.wants_aux_states()),
             resigns: self.resigned,
             leaving: false,

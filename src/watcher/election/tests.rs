@@ -22,7 +22,7 @@ fn pass(election: &mut Election, from: i64, to: i64) -> Role {
         }
         election.tick(true, at(millis));
     }
-    election.role()
+    election.role
 }
 
 fn version(term: u64, revision: u64, writer: &str) -> StateVersion {
@@ -67,7 +67,7 @@ fn long_watcher_name_is_accepted() {
     let me = WatcherIdentity::new("a".into(), "ä".repeat(100), 0);
     let mut alone = Election::new(me, INTERVAL, ReplicatedState::default(), at(0));
     assert_eq!(pass(&mut alone, 0, 2_000), Role::Active);
-    assert_eq!(alone.refused(), 0);
+    assert_eq!(alone.refused, 0);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn active_watcher_stops_before_standby_takes_over() {
         other.receive(named.clone(), at(millis));
         pass(&mut other, millis, millis + 450);
     }
-    assert_eq!(other.role(), Role::Standby);
+    assert_eq!(other.role, Role::Standby);
     assert_eq!(pass(&mut other, 2_500, 3_950), Role::Standby);
     assert_eq!(pass(&mut other, 4_000, 4_300), Role::Active);
 }
@@ -104,7 +104,7 @@ fn standby_takes_over_if_it_missed_the_resignation() {
 #[test]
 fn isolated_watcher_becomes_active() {
     let mut denied = election("a", 0);
-    denied.set_denied(true);
+    denied.denied = true;
     denied.tick(true, at(0));
     assert_eq!(denied.tick(true, at(300)), Role::Active);
     // A watcher also becomes active if the server never echoes its messages, even without a permissions
@@ -133,14 +133,14 @@ fn disconnected_reserve_does_not_take_over() {
         reserve.receive(active_message("a", 1), at(millis));
         pass(&mut reserve, millis, millis + 450);
     }
-    assert_eq!(reserve.role(), Role::Reserve);
+    assert_eq!(reserve.role, Role::Reserve);
     // From here on, no messages arrive. The reserve starts polling, and learns from its first two polls that
     // it is disconnected.
     for millis in (10_500..=20_000).step_by(50) {
         let role = reserve.tick(millis < 15_000, at(millis));
         assert!(role != Role::Active && !reserve.is_isolated(at(millis)), "{role:?} after {millis} ms");
     }
-    assert_eq!(reserve.role(), Role::Candidate);
+    assert_eq!(reserve.role, Role::Candidate);
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn disconnected_standby_does_not_take_over() {
         standby.receive(named.clone(), at(millis));
         pass(&mut standby, millis, millis + 450);
     }
-    assert_eq!(standby.role(), Role::Standby);
+    assert_eq!(standby.role, Role::Standby);
     standby.reconnected(at(30_500));
     // From here on, no messages arrive. With a 10 s interval, the two polls that reveal the lost connection
     // take 20 s.
@@ -272,7 +272,7 @@ fn invalid_messages_are_counted_and_ignored() {
     ];
     for (number, message) in (1..).zip(bad) {
         assert_eq!(election.receive(message.clone(), at(2_000)), StateUpdate::Nothing, "{message:?}");
-        assert_eq!(election.refused(), number, "{message:?}");
+        assert_eq!(election.refused, number, "{message:?}");
     }
     assert_eq!(election.tick(true, at(2_000)), Role::Active);
 }
@@ -285,7 +285,7 @@ fn state_with_invalid_version_is_rejected() {
         let of = version(1, revision, "a");
         let message =
             PeerMessage { chunk: chunk(of.clone(), &[merged]), version: Some(of), ..active_message("a", 1) };
-        (election.receive(message, at(600)), election.refused())
+        (election.receive(message, at(600)), election.refused)
     };
     assert_eq!(receive(3, version(1, u64::MAX, "c")), (StateUpdate::Nothing, 1));
     assert!(matches!(receive(3, version(1, 2, "c")), (StateUpdate::Adopt(_), 1)));
@@ -334,7 +334,7 @@ fn candidate_requests_newest_state_before_taking_over() {
         let mut restarted =
             Election::new(WatcherIdentity::new("b".into(), "b".into(), 1), INTERVAL, old, at(0));
         pass(&mut restarted, 0, 700);
-        let mut role = restarted.role();
+        let mut role = restarted.role;
         let (mut asked, mut began) = (None, None);
         for millis in (750..=4_000).step_by(50) {
             // A reserve that holds a newer state announces it to the candidate.
@@ -397,7 +397,7 @@ fn inventory_is_resent_to_standby_after_lost_message() {
     }
     assert_eq!(late.aux_states().take_unread(AuxState::Incidents).unwrap().get(), r#""closed""#);
     assert!(late.aux_states().take_unread(AuxState::Inventory).is_none());
-    assert_eq!((late.version(), late.refused()), (active.version(), 0));
+    assert_eq!((late.version(), late.refused), (active.version(), 0));
 }
 
 #[test]
@@ -426,7 +426,7 @@ fn new_active_watcher_inherits_inventory_and_history() {
     let me = WatcherIdentity::new("c".into(), "c".into(), 2);
     let mut newcomer = Election::new(me, INTERVAL, ReplicatedState::default(), at(20_000));
     exchange([&mut newcomer, &mut standby], 20_000, 30_000);
-    assert_eq!(newcomer.role(), Role::Active);
+    assert_eq!(newcomer.role, Role::Active);
     for aux_state in AuxState::ALL {
         assert_eq!(newcomer.aux_states().take_unread(aux_state).unwrap().get(), "7");
     }
@@ -467,7 +467,7 @@ proptest::proptest! {
         };
         let valid = message.is_valid();
         election.receive(message, at(2_000));
-        proptest::prop_assert_eq!(election.refused(), u64::from(!valid));
+        proptest::prop_assert_eq!(election.refused, u64::from(!valid));
         pass(&mut election, 2_050, 15_000);
         proptest::prop_assert!(election.is_active(at(15_000)), "it is alone again");
         let before = election.version().cloned().expect("a version");
@@ -493,7 +493,7 @@ fn role_beside(watcher: &mut Election, origin_ns: Option<i64>, from: i64) -> Rol
         watcher.receive(PeerMessage { origin_ns, ..active_message("a", 7) }, at(millis));
         pass(watcher, millis, millis + 450);
     }
-    watcher.role()
+    watcher.role
 }
 
 #[test]
@@ -526,13 +526,13 @@ fn active_watcher_with_state_outbids_newcomers_once() {
 fn unfit_watcher_resigns_only_once_a_newcomer_has_its_state() {
     let mut watcher = restarted(Some(0));
     assert_eq!(pass(&mut watcher, 0, 2_000), Role::Active);
-    watcher.set_fit(false);
+    watcher.fit = false;
     for (origin_ns, from, resigns) in [(Some(at(0).wall_ns()), 2_000, false), (Some(0), 5_000, true)] {
         for millis in (from..from + 3_000).step_by(500) {
             let standby = PeerMessage { role: Role::Standby, origin_ns, ..active_message("a", 1) };
             watcher.receive(standby, at(millis));
             pass(&mut watcher, millis, millis + 450);
         }
-        assert_eq!(watcher.take_notices().contains(&Notice::Resigned), resigns);
+        assert_eq!(watcher.notices.contains(&Notice::Resigned), resigns);
     }
 }

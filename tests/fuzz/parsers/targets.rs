@@ -151,7 +151,7 @@ fn peer_messages(_: &[u8], input: &[u8]) -> bool {
         watcher.due_message(now);
     }
     watcher.tick(true, watcher.next_tick(now).plus(SECOND * 60));
-    messages.iter().all(Result::is_ok) && watcher.refused() == 0
+    messages.iter().all(Result::is_ok) && watcher.refused == 0
 }
 
 fn event(sample: &[u8], input: &[u8]) -> bool {

@@ -126,8 +126,8 @@ impl Fleet {
         let now = stamp(self.now);
         let watcher = &mut self.watchers[at];
         watcher.election.tick(!watcher.blind, now);
-        drop(watcher.election.take_unmerged());
-        self.notices.extend(watcher.election.take_notices().into_iter().map(|notice| (at, notice)));
+        watcher.election.to_merge.clear();
+        self.notices.extend(watcher.election.notices.drain(..).map(|notice| (at, notice)));
         let mut messages = match watcher.election.state_messages(now, 1 << 20) {
             Some(messages) => messages.expect("room"),
             None => Vec::new(),
@@ -194,7 +194,7 @@ impl Fleet {
     }
 
     pub(crate) fn with_role(&self, role: Role) -> Vec<usize> {
-        let has = |(_, watcher): &(usize, &Watcher)| watcher.runs && watcher.election.role() == role;
+        let has = |(_, watcher): &(usize, &Watcher)| watcher.runs && watcher.election.role == role;
         self.watchers.iter().enumerate().filter(has).map(|(at, _)| at).collect()
     }
 

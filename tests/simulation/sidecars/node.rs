@@ -165,7 +165,11 @@ impl Node {
         let role = self.daemon.role();
         let sees =
             matches!(role, Role::Standby | Role::Active) || (reserve_suffices && role == Role::Reserve);
-        self.is_responsive() && !self.blind && sees && newest.is_some() && self.daemon.version() == newest
+        self.is_responsive()
+            && !self.blind
+            && sees
+            && newest.is_some()
+            && self.daemon.election().version() == newest
     }
 
     pub(super) fn gathered(&mut self, world: &World, plan: Plan, opened: Stamp, now: Stamp) -> EpochData {

@@ -34,7 +34,13 @@ impl Story {
             } else {
                 " still"
             };
-            format!("{}@{}: {:?}{how} {:?}", node.name, node.side, node.daemon.role(), node.daemon.version())
+            format!(
+                "{}@{}: {:?}{how} {:?}",
+                node.name,
+                node.side,
+                node.daemon.role(),
+                node.daemon.election().version()
+            )
         };
         self.nodes.iter().map(role).collect::<Vec<_>>().join(", ")
     }

@@ -234,7 +234,7 @@ impl Story {
     /// Returns the version of the active watcher's replicated state on one side of a partition.
     fn newest_of(&self, side: u8) -> Option<StateVersion> {
         let active = self.active().into_iter().find(|at| self.nodes[*at].side == side)?;
-        self.nodes[active].daemon.version().cloned()
+        self.nodes[active].daemon.election().version().cloned()
     }
 
     /// Restarts a stopped watcher with the state on its disk.
@@ -564,7 +564,7 @@ impl Story {
             self.now
         );
         if let Some(active) = active.first() {
-            self.newest = self.nodes[*active].daemon.version().cloned();
+            self.newest = self.nodes[*active].daemon.election().version().cloned();
         }
         match (active.is_empty(), self.no_active_since) {
             (true, None) => self.no_active_since = Some(self.now),
@@ -611,7 +611,12 @@ impl Story {
             let waiting: Vec<_> = node.daemon.outbox().stages().collect();
             assert!(waiting.is_empty(), "seed {seed}: {} still holds {waiting:?}", node.name);
             assert_eq!(node.daemon.outbox().dropped(), 0, "seed {seed}: {} has dropped events", node.name);
-            assert_eq!(&node.disk, node.daemon.kept(), "seed {seed}: {} has saved all it knows", node.name);
+            assert_eq!(
+                &node.disk,
+                node.daemon.election().to_be_saved(),
+                "seed {seed}: {} has saved all it knows",
+                node.name
+            );
         }
         assert_eq!(promises::history(self, &[]), Ok(()), "seed {seed}");
         assert_eq!(promises::pages_resolve(self), Ok(()), "seed {seed}");
