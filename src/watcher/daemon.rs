@@ -23,6 +23,7 @@ mod runs;
 mod status;
 mod supervision;
 
+use std::cmp::min_by_key;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -37,6 +38,7 @@ use crate::observe::epoch::{Ended, EpochData};
 use crate::observe::wire::AnnouncementKind;
 use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
 use crate::publish::event::Outgoing;
+use crate::publish::history::IncidentLog;
 use crate::publish::outbox::Outbox;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::publish::system::SystemId;
@@ -48,7 +50,6 @@ use coordinator::Coordinator;
 pub(crate) use dispatch::{Dispatcher, Mode};
 pub(crate) use effect::{AlertLink, DeliveryReport, EpochEnd, LinkNews, Order, Published, Stored};
 pub(crate) use effect::{Effect, Wake};
-use history::KeptHistory;
 use inventory::KeptInventory;
 use listing::ListedSummaries;
 use loss_counters::LossCounters;
@@ -126,6 +127,7 @@ pub(crate) struct Daemon {
     aux_state_writes: AuxStateWrites,
     timeout: Duration,
     phase: Phase,
+    started: Stamp,
     /// When the last epoch opened.
     opened: Stamp,
     number: u64,
@@ -145,7 +147,7 @@ pub(crate) struct Daemon {
     /// Whether this watcher has announced its shutdown to the other watchers.
     farewell_sent: bool,
     status_history: StatusHistory,
-    history: KeptHistory,
+    history: IncidentLog,
     inventory: KeptInventory,
     runs: KeptRuns,
     summaries: ListedSummaries,
@@ -187,6 +189,7 @@ impl Daemon {
             aux_state_writes,
             timeout,
             phase: Phase::Idle(now),
+            started: now,
             opened: now,
             number: 0,
             last: None,
@@ -197,8 +200,8 @@ impl Daemon {
             peer_limit,
             subscribes_to_all: false,
             farewell_sent: false,
-            status_history: StatusHistory::new(now),
-            history: KeptHistory::default(),
+            status_history: StatusHistory::default(),
+            history: IncidentLog::default(),
             inventory: KeptInventory::default(),
             runs: KeptRuns::default(),
             summaries: ListedSummaries::default(),
@@ -292,8 +295,8 @@ impl Daemon {
         };
         let tick = self.coordinator.next_tick(now);
         let times = [self.persistence.next_due(), self.dispatcher.next_due(now)].into_iter().flatten();
-        let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
-        let next = times.chain([phase]).filter(|time| !now.has_reached(*time)).fold(tick, earlier);
+        let times = times.chain([phase]).filter(|time| !now.has_reached(*time));
+        let next = times.fold(tick, |one, other| min_by_key(one, other, |at| at.steady_ns()));
         // `next` ignores deadlines that have passed, because their work is either done or waiting for an
         // input. The exception is an overdue poll, which must start now.
         if self.is_due(now) { now } else { next }
@@ -437,7 +440,7 @@ impl Daemon {
             refused: self.refused(),
             lost: self.loss_counters.totals(),
             unreplicated: self.coordinator.unreplicated,
-            unsaved: self.persistence.is_failing(),
+            unsaved: self.persistence.failing,
             ..step.heartbeat.clone()
         };
         self.summaries.complete(&mut heartbeat.active, &self.pipeline, step);
@@ -479,7 +482,7 @@ impl Daemon {
         self.loss_counters.add(LossKind::Replies, counts.dropped + counts.announcements_dropped + full);
         self.loss_counters.add(LossKind::Unreadable, counts.rejected);
         self.loss_counters.raise(LossKind::Alerts, self.pipeline.alert_table().overflow());
-        self.loss_counters.raise(LossKind::Shortened, self.dispatcher.shortened());
+        self.loss_counters.raise(LossKind::Shortened, self.dispatcher.shortened);
         self.loss_counters.raise(LossKind::Disbelieved, self.coordinator.refused());
         self.loss_counters.raise(LossKind::SavedEntries, self.pipeline.rejected_entries());
     }
@@ -506,7 +509,7 @@ impl Daemon {
 
     /// Decides again whether this watcher is active. If it has just become active, it opens an epoch at once.
     fn tick(&mut self, now: Stamp) {
-        self.coordinator.election.fit = !self.persistence.is_failing() && !self.dispatcher.is_refused(now);
+        self.coordinator.election.fit = !self.persistence.failing && !self.dispatcher.is_refused(now);
         let outbox = &mut self.dispatcher.outbox;
         if self.coordinator.tick(&mut self.pipeline, outbox, now, &mut self.lines) {
             self.changed = true;
@@ -591,7 +594,7 @@ impl Daemon {
             &mut AuxDocuments { election: &mut self.coordinator.election, lines: &mut self.lines };
         let outbox = self.changed.then_some(&self.dispatcher.outbox);
         let alerts = (self.changed && is_active).then_some(self.pipeline.alert_table());
-        self.history.update(outbox, alerts, documents, now);
+        history::update(&mut self.history, outbox, alerts, documents, now);
         if is_reserve {
             self.runs.confirm_shared(documents, now);
         }
@@ -635,7 +638,7 @@ impl Daemon {
             effects.push(Effect::SendToPeers(vec![self.coordinator.farewell(now)]));
             return;
         }
-        let saved = self.persistence.is_failing()
+        let saved = self.persistence.failing
             || (self.persistence.is_safe()
                 && self.aux_state_writes.are_done(self.coordinator.election.aux_states(), self.phase, now));
         let done = self.farewell_sent && self.coordinator.is_idle() && saved;

@@ -64,7 +64,7 @@ impl PublishPermission {
 
     /// Clears the denial after a successful publish, so that the next denial is logged again.
     fn succeeded(&mut self) {
-        (self.denied_at, self.is_probing, self.logged) = (None, false, false);
+        *self = Self::default();
     }
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct Dispatcher {
     /// delivery.
     shared: bool,
     prefix: String,
-    connection: AlertLink,
+    pub(super) connection: AlertLink,
     /// Whether we are waiting for the server to confirm that it received a batch of events. Used only if
     /// alerts have their own connection.
     busy: bool,
@@ -93,7 +93,8 @@ pub(crate) struct Dispatcher {
     /// The last JetStream failure that was logged, kept to avoid logging it repeatedly.
     logged: Option<String>,
     warned_small: bool,
-    shortened: u64,
+    /// How many events were shortened to the size that the server accepts.
+    pub(super) shortened: u64,
 }
 
 impl Dispatcher {
@@ -128,8 +129,7 @@ impl Dispatcher {
     /// Records that a server has announced its shutdown, so that the next events are published twice for its
     /// reconnecting clients.
     pub(crate) fn server_stopped(&mut self, at: Stamp) {
-        let later = |before: &Stamp| before.has_reached(at);
-        if !self.stopped.as_ref().is_some_and(later) {
+        if !self.stopped.is_some_and(|before| before.has_reached(at)) {
             self.stopped = Some(at);
         }
     }
@@ -321,11 +321,9 @@ impl Dispatcher {
                 let room = at_once.min(STORING_MAX).saturating_sub(self.outbox.in_flight());
                 let again = STORING_RETRIES_MAX.saturating_sub(self.outbox.in_flight_again());
                 let batch = self.outbox.dispatch_to_stream(room, again, generation);
-                let stores = self
-                    .fitted(batch)
-                    .into_iter()
-                    .map(|event| Effect::Deliver(Order::Store { event: Box::new(event), generation }));
-                effects.extend(stores);
+                for event in self.fitted(batch) {
+                    effects.push(Effect::Deliver(Order::Store { event: Box::new(event), generation }));
+                }
             }
             Mode::Core if self.shared => {
                 let room = at_once.saturating_sub(self.outbox.in_flight());
@@ -383,11 +381,6 @@ impl Dispatcher {
         self.alerts.denied_at.is_some_and(|denied_at| now.since(denied_at) < DENIAL_EXPIRES_AFTER)
     }
 
-    /// Whether there is a connection for alerts.
-    pub(crate) fn is_connected(&self) -> bool {
-        self.connection.up
-    }
-
     /// Completes a heartbeat with the delivery counts. Returns `None` if it cannot be sent.
     pub(super) fn heartbeat(&self, mut heartbeat: Heartbeat, now: Stamp) -> Option<Effect> {
         if !self.connection.up || !self.heartbeats.may_publish(now) {
@@ -404,11 +397,6 @@ impl Dispatcher {
         Some(Effect::Deliver(Order::Heartbeat(Box::new(heartbeat))))
     }
 
-    /// How many events were shortened to the size that the server accepts.
-    pub(crate) fn shortened(&self) -> u64 {
-        self.shortened
-    }
-
     /// Logs the events that were dropped.
     pub(crate) fn log_losses(&mut self, lines: &mut Vec<Line>) {
         let dropped = self.outbox.dropped();
@@ -419,9 +407,8 @@ impl Dispatcher {
 
     /// Returns the next time at which an event is due to be published again, if any.
     pub(crate) fn next_due(&self, now: Stamp) -> Option<Stamp> {
-        let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
         let due = self.outbox.next_due(now).filter(|_| self.connection.up);
-        due.into_iter().chain(self.paused).reduce(earlier)
+        due.into_iter().chain(self.paused).min_by_key(|at| at.steady_ns())
     }
 }
 

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 /// Tracks the writes of the state file, and which events it already contains.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Persistence {
     present: bool,
     /// Whether the state has changes that still need to be written.
@@ -25,7 +25,7 @@ pub(super) struct Persistence {
     saving: bool,
     /// Whether the last write of the state file failed or took too long. Until a write succeeds, events are
     /// published without waiting to be saved.
-    failing: bool,
+    pub(super) failing: bool,
     /// Whether we are waiting to retry a failed write.
     backing_off: bool,
     /// When the current write or backoff started. The next call to `advance` sets it.
@@ -38,16 +38,7 @@ pub(super) struct Persistence {
 
 impl Persistence {
     pub(super) fn new(present: bool) -> Self {
-        Self {
-            present,
-            behind: false,
-            saving: false,
-            failing: false,
-            backing_off: false,
-            since: None,
-            saving_until: 0,
-            saved_until: 0,
-        }
+        Self { present, ..Self::default() }
     }
 
     /// Records that the state file is out of date, if there is one.
@@ -132,11 +123,6 @@ impl Persistence {
         if self.is_safe() { end } else { self.saved_until }
     }
 
-    /// Whether the state file cannot be written.
-    pub(super) fn is_failing(&self) -> bool {
-        self.failing
-    }
-
     /// When the current write of the state file times out.
     pub(super) fn next_due(&self) -> Option<Stamp> {
         let since = self.since.filter(|_| self.saving && !self.failing)?;
@@ -161,7 +147,7 @@ mod tests {
         });
         assert_eq!(tried, Some(11));
         persistence.saved(Ok(()), &mut lines);
-        assert!(!persistence.is_failing() && !persistence.wants_to_save(0));
+        assert!(!persistence.failing && !persistence.wants_to_save(0));
     }
 
     /// Events that are in the state file can be published while later changes are still unsaved. A write that

@@ -24,10 +24,8 @@ const NO_GROUP: &str = "metawatch monitors JetStream clusters, not standalone se
     clustered server, or try `metawatch demo`. It keeps polling in case these servers join a cluster";
 
 /// What is remembered for the status page and the metrics.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct StatusHistory {
-    /// When this watcher started.
-    pub(super) since: Stamp,
     /// The most recent events.
     pub(super) recent: RecentEvents,
     /// The poll statistics, summed since this watcher started.
@@ -42,18 +40,6 @@ pub(super) struct StatusHistory {
 }
 
 impl StatusHistory {
-    pub(super) fn new(since: Stamp) -> Self {
-        Self {
-            since,
-            recent: RecentEvents::default(),
-            totals: Totals::default(),
-            took: Duration::ZERO,
-            complete: None,
-            leaders: LeaderChanges::default(),
-            logged: None,
-        }
-    }
-
     /// Logs the system's overall status if it has changed, unless alert events from the same poll already
     /// report the change.
     pub(super) fn log(&mut self, Step { view, heartbeat, events, .. }: &Step, lines: &mut Vec<Line>) {
@@ -89,13 +75,19 @@ impl StatusHistory {
 }
 
 impl Daemon {
-    fn assessment(&self, now: Stamp) -> Option<Assessment<'_>> {
-        Some(Assessment::new(self.current(now)?, self.pipeline.alert_table()))
-    }
-
     /// Returns the status of the assessed system and of this watcher.
     pub(crate) fn status_of(&self, assessment: &Assessment<'_>, login: &str, limits: Limits) -> SystemStatus {
-        SystemStatus::of(assessment, Some(self.publishing()), &self.status_context(login, limits))
+        let context = StatusContext {
+            alerts: self.pipeline.alert_table(),
+            recent: &self.status_history.recent,
+            totals: &self.status_history.totals,
+            monitor: &self.pipeline.settings().monitor,
+            since: self.started,
+            system: self.pipeline.system(),
+            login,
+            limits,
+        };
+        SystemStatus::of(assessment, Some(self.publishing()), &context)
     }
 
     /// Returns the result of the last epoch, unless that is outdated or this watcher has stopped polling.
@@ -109,13 +101,13 @@ impl Daemon {
     /// re-established.
     pub(crate) fn numbers(&self, reconnects: u64, now: Stamp) -> Numbers {
         let settings = self.pipeline.settings();
-        let interval = settings.rules.interval;
+        let assessment = self.current(now).map(|step| Assessment::new(step, self.pipeline.alert_table()));
         let publishing = self.publishing();
         Numbers {
             monitor: settings.monitor.clone(),
-            since: self.status_history.since,
+            since: self.started,
             system: self.pipeline.system().map(str::to_owned),
-            interval,
+            interval: settings.rules.interval,
             role: publishing.role,
             totals: self.status_history.totals,
             epochs_took: self.status_history.took,
@@ -123,7 +115,7 @@ impl Daemon {
             reconnects,
             publishing,
             losses: LossKind::ALL.map(|kind| (kind.as_str(), self.loss_counters.total(kind))).to_vec(),
-            seen: self.assessment(now).map(|assessment| Seen::of(&assessment, &self.status_history.leaders)),
+            seen: assessment.map(|assessment| Seen::of(&assessment, &self.status_history.leaders)),
         }
     }
 
@@ -165,21 +157,8 @@ impl Daemon {
         limit: usize,
         now: Stamp,
     ) -> Result<HistoryReply, InvalidTime> {
-        let reply = self.history.log.reply_to(query, limit, self.pipeline.system(), now)?;
+        let reply = self.history.reply_to(query, limit, self.pipeline.system(), now)?;
         Ok(HistoryReply { interval_ms: Some(millis(self.pipeline.interval())), ..reply })
-    }
-
-    fn status_context<'a>(&'a self, login: &'a str, limits: Limits) -> StatusContext<'a> {
-        StatusContext {
-            alerts: self.pipeline.alert_table(),
-            recent: &self.status_history.recent,
-            totals: &self.status_history.totals,
-            monitor: &self.pipeline.settings().monitor,
-            since: self.status_history.since,
-            system: self.pipeline.system(),
-            login,
-            limits,
-        }
     }
 
     fn publishing(&self) -> PublishingStatus {
@@ -188,13 +167,13 @@ impl Daemon {
             role: self.role().as_str(),
             watchers: self.coordinator.election.watchers(),
             prefix: self.pipeline.settings().prefix.clone(),
-            connected: self.dispatcher.is_connected(),
+            connected: self.dispatcher.connection.up,
             sent: outbox.delivered(),
             waiting: outbox.waiting() as u64,
             lost: outbox.dropped(),
             losses: self.loss_counters.totals(),
             unreplicated: self.coordinator.unreplicated,
-            unsaved: self.persistence.is_failing(),
+            unsaved: self.persistence.failing,
         }
     }
 }
