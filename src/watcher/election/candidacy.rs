@@ -2,7 +2,6 @@
 //! unless a better candidate appears. Once active, it names standbys, and resigns in favor of a working
 //! standby if it can't poll, publish or save its state.
 
-use std::cmp::Ordering;
 use std::time::Duration;
 
 use super::timing::SETTLE;
@@ -81,8 +80,7 @@ impl Election {
     /// When the last message from a higher-ranked candidate arrived.
     fn better_candidate(&self) -> Option<Stamp> {
         let own = self.message_now(Stamp::new(0, 0));
-        let better =
-            |other: &PeerMessage| other.candidate_rank().cmp(&own.candidate_rank()) == Ordering::Greater;
+        let better = |other: &PeerMessage| other.candidate_rank() > own.candidate_rank();
         self.candidates.values().filter(|(other, _)| better(other)).map(|(_, at)| *at).max()
     }
 

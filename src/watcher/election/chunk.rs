@@ -100,16 +100,9 @@ fn split(text: &str, room: usize) -> Vec<&str> {
     parts
 }
 
-/// The result of adding a chunk.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Reassembled {
-    /// Other chunks are missing.
-    NotYet,
-    /// All chunks have arrived, and form this replicated state.
-    Complete(Box<ReplicatedState>, Offers),
-    /// The chunk is not valid, or the complete text is not a valid state.
-    Rejected,
-}
+/// A chunk is not valid, or the complete text is not a valid state.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Rejected;
 
 /// The chunks received so far for one replicated state from one sender.
 #[derive(Clone, Debug, Default)]
@@ -123,11 +116,16 @@ pub(super) struct Reassembly {
 
 impl Reassembly {
     /// Adds a chunk. Returns the replicated state once all its chunks have arrived.
-    pub(super) fn add(&mut self, sender: &str, chunk: Chunk, now: Stamp) -> Reassembled {
+    pub(super) fn add(
+        &mut self,
+        sender: &str,
+        chunk: Chunk,
+        now: Stamp,
+    ) -> Result<Option<(ReplicatedState, Offers)>, Rejected> {
         let Chunk { version, index, count, text } = chunk;
         // Reject a chunk that no real watcher can have sent: `split_state` never exceeds these limits.
         if count > CHUNKS_MAX || index >= count || text.len() > 2 * CHUNK_BYTES {
-            return Reassembled::Rejected;
+            return Err(Rejected);
         }
         let of = (sender.to_owned(), version);
         if self.of.as_ref() != Some(&of) || self.chunks.len() != count {
@@ -142,19 +140,19 @@ impl Reassembly {
         self.bytes = self.bytes.saturating_add(text.len());
         if self.bytes > BYTES_MAX {
             *self = Self::default();
-            return Reassembled::Rejected;
+            return Err(Rejected);
         }
         self.chunks[index] = Some(text);
         if self.missing > 0 {
-            return Reassembled::NotYet;
+            return Ok(None);
         }
         let Self { of, chunks, .. } = std::mem::take(self);
         let text: String = chunks.into_iter().flatten().collect();
         match serde_json::from_str::<ReplicatedState>(&text) {
             Ok(state) if state.is_valid() && state.version == of.map(|(_, version)| version) => {
-                Reassembled::Complete(Box::new(state), serde_json::from_str(&text).unwrap_or_default())
+                Ok(Some((state, serde_json::from_str(&text).unwrap_or_default())))
             }
-            Ok(_) | Err(_) => Reassembled::Rejected,
+            Ok(_) | Err(_) => Err(Rejected),
         }
     }
 
@@ -163,11 +161,6 @@ impl Reassembly {
         if self.last.is_some_and(|last| now.since(last) > UNFINISHED_MAX) {
             *self = Self::default();
         }
-    }
-
-    #[cfg(test)]
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
     }
 }
 
@@ -206,12 +199,12 @@ mod tests {
         let text = "x".repeat(2 * CHUNK_BYTES);
         for index in 0..1_020 {
             let chunk = Chunk { version: version(), index, count: 1_021, text: text.clone() };
-            reassembly.add("stranger", chunk, at(0));
-            assert!(reassembly.bytes() <= BYTES_MAX);
+            let _ = reassembly.add("stranger", chunk, at(0));
+            assert!(reassembly.bytes <= BYTES_MAX);
         }
-        assert!(reassembly.bytes() > 0);
+        assert!(reassembly.bytes > 0);
         reassembly.expire(at(11_000));
-        assert_eq!(reassembly.bytes(), 0);
+        assert_eq!(reassembly.bytes, 0);
         assert!(reassembly.chunks.is_empty() && reassembly.chunks.capacity() == 0);
     }
 
@@ -222,14 +215,11 @@ mod tests {
         assert!(chunks.len() > 1);
         let mut reassembly = Reassembly::default();
         for chunk in chunks.iter().skip(1).chain(chunks.iter().skip(1)).cloned() {
-            assert_eq!(reassembly.add("a", chunk, at(0)), Reassembled::NotYet);
+            assert_eq!(reassembly.add("a", chunk, at(0)), Ok(None));
         }
         // A chunk from another sender restarts the reassembly.
-        assert_eq!(reassembly.clone().add("b", chunks[0].clone(), at(0)), Reassembled::NotYet);
-        assert_eq!(
-            reassembly.add("a", chunks[0].clone(), at(0)),
-            Reassembled::Complete(Box::new(state), Offers::default())
-        );
+        assert_eq!(reassembly.clone().add("b", chunks[0].clone(), at(0)), Ok(None));
+        assert_eq!(reassembly.add("a", chunks[0].clone(), at(0)), Ok(Some((state, Offers::default()))));
         let bad = |index: usize, count: usize, text: &str| Chunk {
             version: version(),
             index,
@@ -237,7 +227,7 @@ mod tests {
             text: text.into(),
         };
         for (index, count) in [(0, 0), (5, 5), (0, usize::MAX), (usize::MAX, 2)] {
-            assert_eq!(reassembly.add("a", bad(index, count, ""), at(0)), Reassembled::Rejected);
+            assert_eq!(reassembly.add("a", bad(index, count, ""), at(0)), Err(Rejected));
         }
         for text in [
             "",
@@ -245,7 +235,7 @@ mod tests {
             r#"{"alerts":[]}"#,
             r#"{"alerts":[],"version":{"term":1,"revision":2,"writer":"a"}}"#,
         ] {
-            assert_eq!(reassembly.add("a", bad(0, 1, text), at(0)), Reassembled::Rejected, "{text}");
+            assert_eq!(reassembly.add("a", bad(0, 1, text), at(0)), Err(Rejected), "{text}");
         }
     }
 }

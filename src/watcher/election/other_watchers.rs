@@ -77,6 +77,15 @@ impl OtherWatchers {
         self.named.retain(|(name, _)| name != instance);
     }
 
+    fn named_standbys(&self) -> impl Iterator<Item = &OtherWatcher> {
+        self.named.iter().filter_map(|(name, _)| self.by_instance.get(name))
+    }
+
+    /// Returns the watchers that we have not chosen as standbys, with their instance IDs.
+    fn unnamed(&self) -> impl Iterator<Item = (&String, &OtherWatcher)> {
+        self.by_instance.iter().filter(|(name, _)| !self.named.iter().any(|(named, _)| named == *name))
+    }
+
     /// The number of other watchers.
     pub(super) fn len(&self) -> usize {
         self.by_instance.len()
@@ -107,8 +116,7 @@ impl OtherWatchers {
             true => other.sees_servers || other.unfit,
             false => other.sees_servers && other.origin_ns <= origin_ns,
         };
-        let mut standbys = self.named.iter().filter_map(|(name, _)| self.by_instance.get(name));
-        standbys.any(|other| other.role == Role::Standby && works(other))
+        self.named_standbys().any(|other| other.role == Role::Standby && works(other))
     }
 
     /// Updates and returns the standbys of this active watcher, which is connected to `server`. Responsive
@@ -129,12 +137,7 @@ impl OtherWatchers {
         silent.iter().for_each(|name| self.forget(name));
         self.named.retain(|(name, _)| self.by_instance.contains_key(name));
         // Replace a standby that can't reach the servers, if there is another watcher that might reach them.
-        let others = || {
-            self.by_instance.iter().filter(|(name, other)| {
-                other.sees_servers && !self.named.iter().any(|(named, _)| named == *name)
-            })
-        };
-        if others().next().is_some()
+        if self.unnamed().any(|(_, other)| other.sees_servers)
             && let Some(name) = blind.first()
         {
             self.named.retain(|(named, _)| named != name);
@@ -160,9 +163,7 @@ impl OtherWatchers {
                 .is_some_and(|other| !other.server.is_empty() && !taken.insert(&other.server))
         });
         let Some((crowded, _)) = crowded else { return };
-        taken.extend(
-            self.named.iter().filter_map(|(name, _)| Some(self.by_instance.get(name)?.server.as_str())),
-        );
+        taken.extend(self.named_standbys().map(|other| other.server.as_str()));
         let helps = |other: &OtherWatcher| {
             other.sees_servers && !other.server.is_empty() && !taken.contains(other.server.as_str())
         };
@@ -175,13 +176,9 @@ impl OtherWatchers {
     /// Picks the next standby, preferring a watcher that sees the servers, is on a separate server and has
     /// the longest uptime.
     fn next_standby(&self, server: &str) -> Option<String> {
-        let mut taken: BTreeSet<&str> = BTreeSet::from([server]);
-        taken.extend(
-            self.named.iter().filter_map(|(name, _)| Some(self.by_instance.get(name)?.server.as_str())),
-        );
-        let free = self.by_instance.iter().filter(|(name, other)| {
-            other.role != Role::Active && !self.named.iter().any(|(named, _)| named == *name)
-        });
+        let taken: BTreeSet<&str> =
+            self.named_standbys().map(|other| other.server.as_str()).chain([server]).collect();
+        let free = self.unnamed().filter(|(_, other)| other.role != Role::Active);
         let best = free.max_by_key(|(name, other)| {
             let apart = !other.server.is_empty() && !taken.contains(other.server.as_str());
             (other.sees_servers, apart, other.role == Role::Standby, Reverse((other.started_ns, *name)))

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::chunk::Rejected;
 use super::timing::{RESPONSE_WINDOW, SUBSCRIBED_WITHIN};
 use super::{CANDIDATES_MAX, Chunk, Election, PeerMessage, Role, StateUpdate};
 use crate::base::stamp::Stamp;
@@ -67,27 +68,26 @@ impl Election {
         if let Some(asks) = message.asks.as_ref().filter(|asks| asks.holder == self.me.instance) {
             self.replication.receive_request(asks);
         }
-        chunk.map_or(StateUpdate::Nothing, |chunk| self.receive_chunk(&message, chunk, now))
+        let Some(chunk) = chunk else { return StateUpdate::Nothing };
+        let update = self.receive_chunk(&message.instance, chunk, now);
+        self.refused += u64::from(update.is_err());
+        update.unwrap_or(StateUpdate::Nothing)
     }
 
-    fn receive_chunk(&mut self, message: &PeerMessage, chunk: Chunk, now: Stamp) -> StateUpdate {
-        let sender = message.instance.as_str();
+    fn receive_chunk(&mut self, sender: &str, chunk: Chunk, now: Stamp) -> Result<StateUpdate, Rejected> {
         if matches!(self.role, Role::Active | Role::Candidate) {
             let before = self.replication.version().cloned();
-            let (update, readable) =
-                self.replication.receive_requested(sender, chunk, self.role == Role::Active, now);
-            self.refused += u64::from(!readable);
+            let update = self.replication.receive_requested(sender, chunk, self.role == Role::Active, now);
             if self.role == Role::Candidate && self.replication.version() != before.as_ref() {
                 self.announce_new_rank(now);
             }
             return update;
         }
         if self.leader(now).is_none_or(|leader| leader.message.instance != sender) {
-            return StateUpdate::Nothing;
+            return Ok(StateUpdate::Nothing);
         }
         let inherits = !self.collects(now);
-        let (update, readable) = self.replication.receive_active(sender, chunk, inherits, now);
-        self.refused += u64::from(!readable);
+        let update = self.replication.receive_active(sender, chunk, inherits, now);
         if self.replication.unmerged().is_some() {
             let soon = self.rng.part_of(self.timing.pace());
             self.send_by(now.plus(soon));

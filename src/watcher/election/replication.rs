@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::StateUpdate;
 use super::aux_state::{AuxState, AuxStates};
-use super::chunk::{Chunk, Reassembled, Reassembly, TooLarge, split_state};
+use super::chunk::{Chunk, Reassembly, Rejected, TooLarge, split_state};
 use super::message::{PeerMessage, StateRequest};
 use super::timing::Timing;
 use crate::base::extended::Extended;
@@ -212,46 +212,44 @@ impl Replication {
         self.renew();
         (self.pending_request, self.requested, self.aux_states.has_lost_file) = (None, false, false);
         let unmerged = std::mem::take(&mut self.unmerged);
-        let versions = unmerged.iter().flat_map(|state| state.merged_versions.iter().chain(&state.version));
-        versions.cloned().collect::<Vec<_>>().into_iter().for_each(|version| self.learn(version));
+        unmerged.iter().for_each(|state| self.record_merge(state));
         unmerged
     }
 
-    fn learn(&mut self, version: StateVersion) {
-        if !self.state.includes(&version) {
-            self.state.remember(version);
+    /// Records that our state now includes `other`, and whatever was merged into that.
+    fn record_merge(&mut self, other: &ReplicatedState) {
+        for version in other.merged_versions.iter().chain(&other.version) {
+            if !self.state.includes(version) {
+                self.state.remember(version.clone());
+            }
         }
     }
 
-    /// Handles a chunk of the active watcher's state. Returns the update to apply, and whether the data was
-    /// valid. The update is `Nothing` until a new state is complete. Set `inherits` to keep the sender's
-    /// server history too, which only a watcher that doesn't poll needs.
+    /// Handles a chunk of the active watcher's state. Returns the update to apply, which is `Nothing` until a new
+    /// state is complete. Set `inherits` to keep the sender's server history too, which only a watcher that
+    /// doesn't poll needs.
     pub(super) fn receive_active(
         &mut self,
         sender: &str,
         chunk: Chunk,
         inherits: bool,
         now: Stamp,
-    ) -> (StateUpdate, bool) {
+    ) -> Result<StateUpdate, Rejected> {
         let is_held = self.state.version.as_ref() == Some(&chunk.version);
         if is_held && self.aux_states.are_current() {
-            return (StateUpdate::Nothing, true);
+            return Ok(StateUpdate::Nothing);
         }
-        match self.from_active.add(sender, chunk, now) {
-            Reassembled::NotYet => (StateUpdate::Nothing, true),
-            Reassembled::Rejected => (StateUpdate::Nothing, false),
-            Reassembled::Complete(mut state, offers) => {
-                self.aux_states.receive(offers);
-                if is_held {
-                    return (StateUpdate::Nothing, true);
-                }
-                let history = state.history.take();
-                self.inherited = history.filter(|_| inherits).map(|history| (history, now));
-                self.confirmed = Some(now);
-                self.adopt(*state);
-                (StateUpdate::Adopt(self.state.clone()), true)
-            }
+        let Some((mut state, offers)) = self.from_active.add(sender, chunk, now)? else {
+            return Ok(StateUpdate::Nothing);
+        };
+        self.aux_states.receive(offers);
+        if is_held {
+            return Ok(StateUpdate::Nothing);
         }
+        self.inherited = state.history.take().filter(|_| inherits).map(|history| (history, now));
+        self.confirmed = Some(now);
+        self.adopt(state);
+        Ok(StateUpdate::Adopt(self.state.clone()))
     }
 
     fn adopt(&mut self, state: ReplicatedState) {
@@ -272,14 +270,14 @@ impl Replication {
     }
 
     /// Handles a chunk of a replicated state that we requested from another watcher. Returns the update to
-    /// apply once the state is complete, and whether the data was valid.
+    /// apply once the state is complete.
     pub(super) fn receive_requested(
         &mut self,
         sender: &str,
         chunk: Chunk,
         active: bool,
         now: Stamp,
-    ) -> (StateUpdate, bool) {
+    ) -> Result<StateUpdate, Rejected> {
         let requested =
             self.pending_request().is_some_and(|asks| asks.holder == sender && asks.version == chunk.version);
         // Also accept a state whose request has timed out, because the response can be that late on a slow
@@ -289,33 +287,26 @@ impl Replication {
             && !self.includes(&chunk.version)
             && self.failed_requests.iter().any(|(version, _)| *version == chunk.version);
         if !requested && !is_late {
-            return (StateUpdate::Nothing, true);
+            return Ok(StateUpdate::Nothing);
         }
-        match self.from_holder.add(sender, chunk, now) {
-            Reassembled::NotYet => {
-                // Each chunk extends our state request's timeout, because a large state can take longer than
-                // a lease unit. A candidate doesn't extend it, since that would delay the takeover.
-                if let Some(pending) = self.pending_request.as_mut().filter(|_| active) {
-                    pending.since = now;
-                }
-                (StateUpdate::Nothing, true)
+        let added = self.from_holder.add(sender, chunk, now).inspect_err(|_| self.abandon_request(now))?;
+        let Some((mut state, mut offers)) = added else {
+            // Each chunk extends our state request's timeout, because a large state can take longer than a lease
+            // unit. A candidate doesn't extend it, since that would delay the takeover.
+            if let Some(pending) = self.pending_request.as_mut().filter(|_| active) {
+                pending.since = now;
             }
-            Reassembled::Rejected => {
-                self.abandon_request(now);
-                (StateUpdate::Nothing, false)
-            }
-            Reassembled::Complete(mut state, mut offers) => {
-                if self.is_of_newcomer(state.origin_ns, now) {
-                    // Only its alerts and its history add to what we know.
-                    offers.retain_only(AuxState::Incidents);
-                    state.origin_ns = self.state.origin_ns;
-                }
-                self.aux_states.inherit(offers, active);
-                self.pending_request = None;
-                state.history = None;
-                (self.join(*state, active), true)
-            }
+            return Ok(StateUpdate::Nothing);
+        };
+        if self.is_of_newcomer(state.origin_ns, now) {
+            // Only its alerts and its history add to what we know.
+            offers.retain_only(AuxState::Incidents);
+            state.origin_ns = self.state.origin_ns;
         }
+        self.aux_states.inherit(offers, active);
+        self.pending_request = None;
+        state.history = None;
+        Ok(self.join(state, active))
     }
 
     /// Handles `other`, a complete state from another watcher. If we are active, we merge it now. As a
@@ -323,8 +314,7 @@ impl Replication {
     /// active.
     fn join(&mut self, other: ReplicatedState, active: bool) -> StateUpdate {
         if active {
-            let versions = other.merged_versions.iter().chain(&other.version).cloned();
-            versions.for_each(|version| self.learn(version));
+            self.record_merge(&other);
             self.renew();
             return StateUpdate::Merge(other);
         }
@@ -428,11 +418,12 @@ impl Replication {
         (wanted && has_cooled_down(timing.pace() / 2)).then_some(true)
     }
 
-    /// Returns the state that another watcher has requested.
-    pub(super) fn take_wanted(&mut self) -> Option<ReplicatedState> {
+    /// Returns the version that another watcher has requested, and its state.
+    pub(super) fn take_wanted(&mut self) -> Option<(StateVersion, ReplicatedState)> {
         let version = self.wanted.take()?;
         let mut held = std::iter::once(&self.state).chain(&self.unmerged);
-        held.find(|state| state.version.as_ref() == Some(&version)).cloned()
+        let state = held.find(|state| state.version.as_ref() == Some(&version))?;
+        Some((version, state.clone()))
     }
 
     /// Splits the replicated state into chunks, and marks it as sent.

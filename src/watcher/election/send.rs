@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use super::chunk::split_state;
 use super::message::WATCHERS_MAX;
 use super::{Audience, Chunk, Election, MESSAGE_VERSION, PeerMessage, Role, TooLarge, UNMERGED_UNITS};
 use crate::base::extended::Extended;
 use crate::base::stamp::{Stamp, millis};
-use crate::publish::replicated_state::{ReplicatedState, StateVersion};
+use crate::publish::replicated_state::{NAME_MAX, StateVersion};
 
 impl Election {
     /// Schedules our next election message for `at`, unless it is due earlier.
@@ -85,19 +86,17 @@ impl Election {
 
     /// When to call [`Self::tick`] again, or to send a message, if nothing is received.
     pub(crate) fn next_tick(&self, now: Stamp) -> Stamp {
-        let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
         let soonest = now.plus(Duration::from_millis(5));
         let role = match self.role {
             Role::Joining => self.joined.map(|at| at.plus(self.timing.listening())),
             Role::Candidate => self.candidate_since.map(|at| at.plus(self.settle())),
             Role::Standby | Role::Reserve | Role::Active => None,
         };
-        let retries = [now.plus(self.timing.unit / 8)];
-        let retries = retries.into_iter().filter(|_| self.role == Role::Candidate);
+        let retry = (self.role == Role::Candidate).then(|| now.plus(self.timing.unit / 8));
         let times = [self.next_message, self.takeover_due, role].into_iter().flatten();
         // Ignore deadlines that have already passed, or the caller would spin. Whatever was due then is
         // either done or waiting for a message.
-        let next = times.filter(|at| !now.has_reached(*at)).chain(retries).reduce(earlier);
+        let next = times.filter(|at| !now.has_reached(*at)).chain(retry).min_by_key(|at| at.steady_ns());
         let due = self.next_message.is_none_or(|at| now.has_reached(at));
         let next = if due { soonest } else { next.unwrap_or(now.plus(self.timing.pace())) };
         if soonest.has_reached(next) { soonest } else { next.plus(Duration::from_millis(1)) }
@@ -112,8 +111,10 @@ impl Election {
     ) -> Option<Result<Vec<PeerMessage>, TooLarge>> {
         let message = self.message_now(now);
         if self.role != Role::Active {
-            let state = self.replication.take_wanted()?;
-            return Some(self.handover(&state, &message, overhead(&message), max_payload));
+            let (version, state) = self.replication.take_wanted()?;
+            let whole = Extended { base: &state, extra_fields: self.replication.aux_states.all() };
+            let chunks = split_state(&whole, &version, overhead(&message), max_payload);
+            return Some(chunks.map(|chunks| with_chunks(&message, Audience::Electors, chunks)));
         }
         let to_all = self.replication.sending_due(self.timing, self.watchers(), now)?;
         if self.others.is_empty() && self.watchers <= 1 {
@@ -124,19 +125,6 @@ impl Election {
         let audience = if to_all { Audience::All } else { Audience::Electors };
         let chunks = self.replication.send(to_all, overhead(&message), max_payload, now);
         Some(chunks.map(|chunks| with_chunks(&message, audience, chunks)))
-    }
-
-    fn handover(
-        &self,
-        state: &ReplicatedState,
-        message: &PeerMessage,
-        overhead: usize,
-        limit: usize,
-    ) -> Result<Vec<PeerMessage>, TooLarge> {
-        let Some(version) = &state.version else { return Ok(Vec::new()) };
-        let whole = Extended { base: state, extra_fields: self.replication.aux_states.all() };
-        let chunks = super::chunk::split_state(&whole, version, overhead, limit)?;
-        Ok(with_chunks(message, Audience::Electors, chunks))
     }
 
     /// Whether the replicated state has changed since it was sent to the standbys.
@@ -159,7 +147,7 @@ impl Election {
 /// in `max_payload`.
 fn overhead(message: &PeerMessage) -> usize {
     // The I/O layer adds the server name later, so reserve room for the longest possible name.
-    let server = "x".repeat(crate::publish::replicated_state::NAME_MAX);
+    let server = "x".repeat(NAME_MAX);
     let version =
         message.version.clone().unwrap_or(StateVersion { term: 0, revision: 0, writer: server.clone() });
     let chunk = Chunk { version, index: usize::MAX, count: usize::MAX, text: String::new() };
