@@ -228,7 +228,7 @@ impl Alerts {
         // Re-trigger a page only if its group has a quorum, because a partitioned watcher may still list a
         // server that has recovered. Alerts about a lost quorum or an unreachable site are exempt, because
         // their group has no quorum for as long as they are open.
-        let is_group_outage = matches!(open.identity.check.code(), Some(code::META_006 | code::META_101));
+        let is_group_outage = matches!(open.identity.check.as_deref(), Some(code::META_006 | code::META_101));
         if !(has_quorum || is_group_outage) || now.since(open.posted_at) < RETRIGGER_INTERVAL {
             return None;
         }

@@ -13,50 +13,11 @@ use crate::message::{ActiveAlert, Heartbeat, Severity};
 /// memory.
 pub(super) const NAME_MAX: usize = 1 << 10;
 
-/// The check that raised an alert. Only checks that the forwarder treats specially have their own variant.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(from = "Option<String>")]
-pub(super) enum AlertCheck {
-    LostQuorum,
-    MissingHeartbeats,
-    /// Any other check, with its code.
-    Other(Option<String>),
-}
-
-impl From<Option<String>> for AlertCheck {
-    fn from(code: Option<String>) -> Self {
-        match code.as_deref() {
-            Some(code::META_006) => Self::LostQuorum,
-            Some(QUIET) => Self::MissingHeartbeats,
-            Some(_) | None => Self::Other(code),
-        }
-    }
-}
-
-impl AlertCheck {
-    pub(super) fn code(&self) -> Option<&str> {
-        match self {
-            Self::LostQuorum => Some(code::META_006),
-            Self::MissingHeartbeats => Some(QUIET),
-            Self::Other(code) => code.as_deref(),
-        }
-    }
-
-    /// Whether an alert of this check stands in for other faults, as a lost quorum does for its offline
-    /// peers. Those faults don't page separately while the alert is open.
-    pub(super) fn covers_other_faults(&self) -> bool {
-        match self {
-            Self::LostQuorum | Self::MissingHeartbeats => true,
-            Self::Other(_) => false,
-        }
-    }
-}
-
 /// The labels of an alert. Alertmanager treats two incidents with the same labels as one alert.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct AlertIdentity {
     #[serde(rename = "alertname")]
-    pub(super) check: AlertCheck,
+    pub(super) check: Option<String>,
     pub(super) severity: Severity,
     pub(super) system: Option<String>,
     pub(super) group: Option<String>,
@@ -78,7 +39,7 @@ impl AlertIdentity {
         system: Option<&str>,
     ) -> Self {
         Self {
-            check: label_value(check).into(),
+            check: label_value(check),
             severity,
             system: system.and_then(label_value),
             group: label_value(group),
@@ -102,11 +63,17 @@ impl AlertIdentity {
     }
 
     pub(super) fn is_quorum(&self) -> bool {
-        self.check == AlertCheck::LostQuorum
+        self.check.as_deref() == Some(code::META_006)
     }
 
     pub(super) fn is_quiet(&self) -> bool {
-        self.check == AlertCheck::MissingHeartbeats
+        self.check.as_deref() == Some(QUIET)
+    }
+
+    /// Whether the alert stands in for other faults, as a lost quorum does for its offline peers. Those faults
+    /// don't page separately while the alert is open.
+    pub(super) fn covers_other_faults(&self) -> bool {
+        self.is_quorum() || self.is_quiet()
     }
 
     pub(super) fn is_critical(&self) -> bool {
@@ -136,7 +103,7 @@ impl AlertIdentity {
 
     fn labels(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let labels = [
-            ("alertname", self.check.code()),
+            ("alertname", self.check.as_deref()),
             ("flaps", self.flaps.as_deref()),
             ("group", self.group.as_deref()),
             ("peer", self.peer.as_deref()),

@@ -334,7 +334,8 @@ impl Receiver {
     }
 
     fn rejected_alert_line(&self, identity: &AlertIdentity, answer: &Answer) -> Line {
-        let [check, peer] = [identity.check.code(), identity.peer.as_deref()].map(Option::unwrap_or_default);
+        let [check, peer] =
+            [identity.check.as_deref(), identity.peer.as_deref()].map(Option::unwrap_or_default);
         let about = format!("{check} {peer}");
         let (why, hint) = answer.in_words();
         let text = format!("{} rejected alert {} (will retry): {why}", self.name, about.trim_end());

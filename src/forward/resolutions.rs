@@ -63,7 +63,7 @@ impl DeferredResolutions {
         // Defer a critical alert's resolution even if we never paged for it, because another forwarder may
         // have.
         let may_be_open = alerts.is_page(incident) || identity.is_critical();
-        if *state != State::Resolved || !identity.check.covers_other_faults() || !may_be_open {
+        if *state != State::Resolved || !identity.covers_other_faults() || !may_be_open {
             return Some(batch);
         }
         let incident = incident.clone();

@@ -40,7 +40,7 @@ pub(in crate::forward) struct AlertSubject {
 impl AlertSubject {
     pub(in crate::forward) fn of(identity: &AlertIdentity) -> Self {
         let AlertIdentity { system, group, peer, check, .. } = identity.clone();
-        Self { system, group, check: check.code().map(str::to_owned), peer }
+        Self { system, group, check, peer }
     }
 
     fn in_any_system(&self) -> Self {
