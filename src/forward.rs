@@ -169,7 +169,7 @@ impl Forward {
             systems: Systems::new(now),
             silence: SilenceDetector::new(now),
             history_cursor: HistoryCursor::default(),
-            dispatcher: Dispatcher::new(receivers, rules.only_firing),
+            dispatcher: Dispatcher { receivers, only_firing: rules.only_firing, ..Dispatcher::default() },
             rules,
         }
     }
@@ -328,19 +328,13 @@ impl Forward {
         // arrive under the old ID, so stop waiting for it.
         self.systems.forget_evidence(self.deaf, self.rules.keep, now);
         for Missed { incident, before } in learned.missed {
-            let notification =
-                Notification { before, ..Notification::of_incident(&incident, heartbeat, now) };
+            let missed = Notification { before, ..Notification::of_incident(&incident, heartbeat, now) };
             // The notification's ID is built from the incident's `seq`. Heartbeats can resolve and reopen an
             // incident without changing `seq`, so make the ID unique, or receivers may drop the post as a
             // duplicate.
             let may_be_known = before == Some(State::Resolved) || incident.state == State::Resolved;
-            let notification = if may_be_known { notification.with_unique_id(now) } else { notification };
-            lines.extend(self.dispatcher.hold_if_late(
-                notification,
-                Arrival::AfterGap,
-                &mut self.systems,
-                now,
-            ));
+            let missed = if may_be_known { missed.with_unique_id(now) } else { missed };
+            lines.extend(self.dispatcher.hold_if_late(missed, Arrival::AfterGap, &mut self.systems, now));
         }
         let Heartbeat { system, monitor, timestamp, .. } = heartbeat;
         if !self.systems.incidents.is_late(system, &monitor.instance, timestamp, uptime) {

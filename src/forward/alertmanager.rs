@@ -268,25 +268,26 @@ impl PostedStates {
         Some(Delivered { is_resolution, summary })
     }
 
-    /// Returns the log entries for the pages that the accepted post opened or resolved.
-    pub(super) fn take_delivered(&mut self) -> Vec<Delivered> {
+    /// Records that the in-flight post was accepted. Returns the log entries for the pages that it opened or
+    /// resolved.
+    pub(super) fn record_accepted(&mut self, now: Stamp) -> Vec<Delivered> {
+        self.is_failing = false;
+        for (identity, state) in std::mem::take(&mut self.in_flight) {
+            self.critical_since.remove(&identity);
+            self.posted_singly.remove(&identity);
+            self.logged_rejections.remove(&identity);
+            self.accepted.insert(identity, (state, now));
+        }
         let delivered = std::mem::take(&mut self.to_log);
         let states = delivered.iter().map(|(identity, post)| (identity.clone(), post.is_resolution));
         self.logged_as_resolved.extend(states);
         delivered.into_values().collect()
     }
 
-    /// Records whether the current post was accepted.
-    pub(super) fn record_outcome(&mut self, accepted: bool, now: Stamp) {
-        self.is_failing = !accepted;
-        for (identity, state) in std::mem::take(&mut self.in_flight) {
-            if accepted {
-                self.critical_since.remove(&identity);
-                self.posted_singly.remove(&identity);
-                self.logged_rejections.remove(&identity);
-                self.accepted.insert(identity, (state, now));
-            }
-        }
+    /// Records that Alertmanager was unavailable.
+    pub(super) fn record_failure(&mut self) {
+        self.is_failing = true;
+        self.in_flight.clear();
     }
 
     /// Records that the in-flight post was rejected. The alerts of a batch are then posted individually, so

@@ -15,9 +15,9 @@ use crate::message::{ActiveAlert, Event, Heartbeat, Severity, State};
 use crate::publish::history::{HistoryReply, IncidentRecord};
 
 /// The notifications that are on their way, the alerts that they have opened, and the receivers.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Dispatcher {
-    only_firing: bool,
+    pub(super) only_firing: bool,
     pub(super) held: HeldNotifications,
     pub(super) deferred: DeferredResolutions,
     pub(super) alerts: Alerts,
@@ -27,17 +27,6 @@ pub(super) struct Dispatcher {
 }
 
 impl Dispatcher {
-    pub(super) fn new(receivers: Vec<Receiver>, only_firing: bool) -> Self {
-        Self {
-            only_firing,
-            held: HeldNotifications::default(),
-            deferred: DeferredResolutions::default(),
-            alerts: Alerts::default(),
-            receivers,
-            revision: 0,
-        }
-    }
-
     fn coverage(&self) -> Coverage<'_> {
         Coverage { alerts: &self.alerts, held: &self.held, deferred: &self.deferred }
     }

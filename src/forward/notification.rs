@@ -154,7 +154,6 @@ impl Notification {
     /// Creates the notification for an incident known only from heartbeats: it is older than this process, or
     /// its event was missed.
     pub(super) fn of_incident(incident: &ActiveAlert, heartbeat: &Heartbeat, now: Stamp) -> Self {
-        let system = heartbeat.system.clone();
         // An open incident uses the ID of its last event, so that receivers can deduplicate it if another
         // forwarder posted that event.
         let end = if incident.state == State::Resolved { ".resolved" } else { "" };
@@ -180,27 +179,18 @@ impl Notification {
         let listed = Some(incident).filter(|_| incident.state != State::Resolved);
         let summary = listed.and_then(|listed| listed.summary.clone()).unwrap_or(summary);
         let quorum_incident = lost_quorum(incident, heartbeat);
-        let document = Document::new(Content::Incident(IncidentChange {
-            id: id.clone(),
+        let change = IncidentChange {
+            id,
             timestamp: heartbeat.timestamp.clone(),
             summary,
             incident: incident.without_page(),
             quorum_incident: quorum_incident.map(str::to_owned),
-            system: system.clone(),
-        }));
+            system: heartbeat.system.clone(),
+        };
         let identity = AlertIdentity::of_incident(incident, heartbeat)
             .folded_into(quorum_incident)
             .after_flaps(listed.and_then(|listed| listed.flaps).unwrap_or(0));
-        let notification = Self::new(
-            id,
-            incident.incident.clone(),
-            incident.state,
-            identity,
-            &incident.check,
-            document,
-            now,
-        );
-        Self { seq: incident.seq, since: parse_time_or_now(&incident.since, now), system, ..notification }
+        Self { since: parse_time_or_now(&incident.since, now), ..Self::of_change(change, identity, now) }
     }
 
     /// Creates the resolution of an incident whose system has sent no heartbeat for `--keep`. `name` is the
@@ -215,19 +205,23 @@ impl Notification {
         let ActiveAlert { incident, seq, check, group, .. } = known;
         let about = identity.peer.clone().unwrap_or_else(|| format!("group {group}"));
         let headline = format!("recovery not confirmed. Monitoring is down, so {check} expired for {about}");
-        let id = format!("{incident}.{seq}.resolved");
         let headline = &printable(&headline);
-        let document = Document::new(Content::Incident(IncidentChange {
-            id: id.clone(),
+        let change = IncidentChange {
+            id: format!("{incident}.{seq}.resolved"),
             timestamp: now.to_string(),
             summary: SummaryParts { system: name, headline, ..SummaryParts::default() }.line(),
             incident: ActiveAlert { state: State::Resolved, ..known.clone() },
             quorum_incident: identity.quorum_incident.clone(),
             system: system.clone(),
-        }));
-        let notification =
-            Self::new(id, incident.clone(), State::Resolved, identity.clone(), check, document, now);
-        Self { seq: *seq, system: system.clone(), ..notification }.with_unique_id(now)
+        };
+        Self::of_change(change, identity.clone(), now).with_unique_id(now)
+    }
+
+    fn of_change(change: IncidentChange, identity: AlertIdentity, now: Stamp) -> Self {
+        let ActiveAlert { incident, state, check, seq, .. } = change.incident.clone();
+        let (id, system) = (change.id.clone(), change.system.clone());
+        let document = Document::new(Content::Incident(change));
+        Self { seq, system, ..Self::new(id, incident, state, identity, &check, document, now) }
     }
 
     /// Creates the `MetawatchQuiet` alert. `last` is when the last heartbeat arrived.
@@ -238,14 +232,8 @@ impl Notification {
         last: Stamp,
         now: Stamp,
     ) -> Self {
-        let mut notification = Self::about_quiet(
-            gap,
-            State::Firing,
-            &cause.headline(host),
-            &cause.brief_headlines(host),
-            last,
-            now,
-        );
+        let (headline, brief_headlines) = (cause.headline(host), cause.brief_headlines(host));
+        let mut notification = Self::about_quiet(gap, State::Firing, &headline, &brief_headlines, last, now);
         if let Some(rejection) = cause.rejection() {
             notification.document =
                 notification.document.with_field("credentials_rejected", rejection.as_str());

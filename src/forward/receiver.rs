@@ -301,11 +301,10 @@ impl Receiver {
         let mut lines = Vec::new();
         match (&mut self.backlog, meaning) {
             (ReceiverBacklog::States(posted), Meaning::Taken) => {
-                posted.record_outcome(true, now);
-                lines.extend(posted.take_delivered().iter().map(|post| post.log_line(&self.name)));
+                lines.extend(posted.record_accepted(now).iter().map(|post| post.log_line(&self.name)));
             }
             (ReceiverBacklog::States(posted), Meaning::Later(_) | Meaning::Misdirected) => {
-                posted.record_outcome(false, now)
+                posted.record_failure()
             }
             (ReceiverBacklog::Events(queue), Meaning::Taken) => queue.record_accepted(is_repeated, now),
             (ReceiverBacklog::Events(queue), Meaning::Later(_) | Meaning::Misdirected) => {
@@ -348,13 +347,8 @@ impl Receiver {
         let (why, hint) = answer.in_words();
         let (name, id) = (&self.name, printable(id));
         let text = match (again, replaced) {
-            (_, true) => format!(
-                "{name} rejected event {id} (skipping to the incident's next event): \
-                 {why}"
-            ),
-            (false, false) => {
-                format!("{name} rejected event {id} (will retry): {why}")
-            }
+            (_, true) => format!("{name} rejected event {id} (skipping to the incident's next event): {why}"),
+            (false, false) => format!("{name} rejected event {id} (will retry): {why}"),
             (true, false) => return None,
         };
         Some(Line::error(text).hint(hint))

@@ -16,7 +16,7 @@ use super::alerts::{Alerts, OpenIncident};
 use super::held::{HeldNotifications, LATE_WAIT};
 use super::notification::{Batch, Notification};
 use super::systems::Systems;
-use super::systems::evidence::{AlertSubject, VERDICT_WAIT, count_listed, has_peer_without_verdict};
+use super::systems::evidence::{AlertSubject, VERDICT_WAIT, has_peer_without_verdict};
 use super::webhook::LANE_MAX;
 use crate::base::code;
 use crate::base::stamp::Stamp;
@@ -170,12 +170,9 @@ impl Coverage<'_> {
         heartbeat: Option<&Heartbeat>,
         systems: &Systems,
     ) -> bool {
+        let open = self.alerts.open_incidents();
         let Some(heartbeat) = heartbeat else {
-            let open = self
-                .alerts
-                .open_incidents()
-                .values()
-                .filter(|open| open.identity.is_critical() && !self.is_covered(open));
+            let open = open.values().filter(|open| open.identity.is_critical() && !self.is_covered(open));
             let mut unpaged = open.map(|open| &open.identity).chain(self.held.identities());
             return unpaged.any(|identity| deferred.concerns(identity.group.as_deref()));
         };
@@ -183,11 +180,7 @@ impl Coverage<'_> {
             listed.severity == Severity::Critical
                 && deferred.concerns(Some(&listed.group))
                 && systems.incidents.state_of(&listed.incident) != Some(State::Resolved)
-                && !self
-                    .alerts
-                    .open_incidents()
-                    .get(&listed.incident)
-                    .is_some_and(|open| self.is_covered(open))
+                && !open.get(&listed.incident).is_some_and(|open| self.is_covered(open))
         })
     }
 
@@ -196,7 +189,7 @@ impl Coverage<'_> {
     /// already paged.
     fn awaits_a_verdict(&self, heartbeat: &Heartbeat) -> bool {
         let is_undecided = |group: &EventGroup| {
-            let has_lost_quorum = count_listed(heartbeat, group, code::META_006, State::Firing) > 0;
+            let has_lost_quorum = heartbeat.lists(group, code::META_006, State::Firing);
             !self.has_page_in(group) || (!has_lost_quorum && has_peer_without_verdict(heartbeat, group))
         };
         let mut unhealthy = heartbeat.groups.iter().filter(|group| {

@@ -14,6 +14,7 @@ use super::alerts::{Alerts, SavedAlertmanagerAlert};
 use super::audience::ReceiverAudience;
 use super::dispatcher::Dispatcher;
 use super::receiver::{Receiver, ReceiverBacklog};
+use super::silence_cause::{ConnectionStatus, SilenceCause};
 use super::systems::Systems;
 use super::systems::evidence::LastHeartbeat;
 use super::systems::state::Silence;
@@ -88,24 +89,20 @@ impl SavedForward {
         let webhooks = || receivers.iter().filter_map(|it| Some((it, it.backlog.queue()?)));
         let waiting = webhooks().map(|(receiver, queue)| (receiver.name.clone(), queue.saved())).collect();
         let fingerprints = webhooks().map(|(receiver, _)| receiver.fingerprint.clone()).collect();
+        let known_until = systems.iter().filter_map(|(id, it)| id.clone().zip(it.history_known_until));
         Self {
             incidents: systems.incidents.save(),
             alerts: alerts.save(receivers),
             waiting,
             fingerprints,
             receivers: receivers.iter().map(|receiver| receiver.name.clone()).collect(),
-            known_until: systems
-                .iter()
-                .filter_map(|(id, it)| id.clone().zip(it.history_known_until))
-                .collect(),
+            known_until: known_until.collect(),
             accepted: Some(webhooks().map(|(receiver, _)| receiver.accepted.clone()).collect()),
-            paged: BTreeSet::new(),
-            shown: BTreeSet::new(),
-            only_critical: None,
             expected: systems.incidents.expected(),
             last_beats: systems.list(|it| it.last_heartbeat_ms),
             names: systems.list(|it| it.name.clone()),
             quiet: systems.list(|it| Some(it.silence?.since.wall_ns())),
+            ..Self::default()
         }
     }
 
@@ -123,7 +120,10 @@ impl SavedForward {
         }
         systems.incidents = Incidents::restore(self.incidents);
         for (system, last) in self.quiet {
-            systems.entry(&system).silence = Some(Silence::restored(Stamp::at_wall(last, now), now));
+            let (since, cause) =
+                (Stamp::at_wall(last, now), SilenceCause::NoHeartbeats(ConnectionStatus::Up));
+            systems.entry(&system).silence =
+                Some(Silence { since, is_restored: true, cause, posted_at: now });
         }
         for open in alerts.open_incidents().values().filter(|open| !open.identity.is_quiet()) {
             let system = systems.entry(&open.system);

@@ -182,15 +182,5 @@ pub(in crate::forward) fn has_peer_without_verdict(heartbeat: &Heartbeat, group:
         heartbeat.incidents_in(group).filter(|it| it.check == code::META_001).filter(is_silent).count()
             as u64;
     let silent = group.size.zip(group.answering).map(|(size, answering)| size.saturating_sub(answering));
-    !heartbeat.calm
-        && (count_listed(heartbeat, group, code::META_001, State::Suspected) > 0 || silent > Some(alerted))
-}
-
-pub(in crate::forward) fn count_listed(
-    heartbeat: &Heartbeat,
-    group: &EventGroup,
-    check: &str,
-    state: State,
-) -> u64 {
-    heartbeat.incidents_in(group).filter(|it| it.check == check && it.state == state).count() as u64
+    !heartbeat.calm && (heartbeat.lists(group, code::META_001, State::Suspected) || silent > Some(alerted))
 }

@@ -6,7 +6,7 @@ use super::evidence::LastHeartbeat;
 use crate::base::stamp::Stamp;
 use crate::forward::ALERTS_MAX;
 use crate::forward::notification::Notification;
-use crate::forward::silence_cause::{ConnectionStatus, SilenceCause};
+use crate::forward::silence_cause::SilenceCause;
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::forward) struct SystemState {
@@ -49,17 +49,6 @@ pub(in crate::forward) struct Silence {
     pub(in crate::forward) cause: SilenceCause,
     /// When the alert was last sent or re-triggered.
     pub(in crate::forward) posted_at: Stamp,
-}
-
-impl Silence {
-    pub(in crate::forward) fn restored(since: Stamp, now: Stamp) -> Self {
-        Self {
-            since,
-            is_restored: true,
-            cause: SilenceCause::NoHeartbeats(ConnectionStatus::Up),
-            posted_at: now,
-        }
-    }
 }
 
 /// A period in which heartbeats arrive, but their watcher sees no meta group peer (it is "blind").

@@ -54,8 +54,12 @@ impl Heartbeat {
     /// servers have JetStream disabled looks unreachable too, but its peers are suspected, so their alerts
     /// may still fire.
     pub(crate) fn is_unreachable_without_suspects(&self, group: &EventGroup) -> bool {
-        group.is_unreachable()
-            && !self.incidents_in(group).any(|it| it.check == code::META_001 && it.state == State::Suspected)
+        group.is_unreachable() && !self.lists(group, code::META_001, State::Suspected)
+    }
+
+    /// Whether a group has a listed incident of this check in this state.
+    pub(crate) fn lists(&self, group: &EventGroup, check: &str, state: State) -> bool {
+        self.incidents_in(group).any(|it| it.check == check && it.state == state)
     }
 
     /// Returns the listed incidents of a group.
