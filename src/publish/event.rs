@@ -1,7 +1,6 @@
 //! Builds the documents that metawatch publishes and prints as JSON: the alert event, the heartbeat and the
 //! view (every meta group and peer, as seen in one poll).
 
-mod assets;
 mod build;
 mod counts;
 mod explain;

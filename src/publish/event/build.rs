@@ -138,6 +138,27 @@ pub(crate) fn build(
     Some(Outgoing::new(event.subject(context.prefix, alert.subject_name.as_str()), event))
 }
 
+impl Event {
+    /// Sets the impact and the catch-up from the inventory of streams and consumers.
+    fn add_assets(
+        &mut self,
+        Transition { alert, reason, .. }: &Transition,
+        peer: Option<&PeerView>,
+        reports: &AssetReports,
+    ) {
+        let identity = &alert.identity;
+        // After a peer is removed, the servers reassign its replicas, so the inventory is out of date.
+        let applies = carries_impact(identity.check) && *reason != Reason::Removed;
+        let Some(report) = reports.get(&identity.group).filter(|_| applies) else { return };
+        self.catch_up = peer.filter(|_| *reason == Reason::Recovered).and_then(|peer| {
+            let done = || peer.name.as_ref().map(|name| CatchUp::done(name.as_str().to_owned()));
+            report.catch_up_after(peer, alert.since).or_else(done)
+        });
+        self.recovered_at = alert.recovered_at().map(|at| at.to_string());
+        self.impact = Some(report.impact.clone());
+    }
+}
+
 /// Whether a resolved alert was about a server that was only unreachable during a lost quorum.
 fn has_kept_running(alert: &Alert, group: &GroupView, peer: &PeerView, context: &EventContext<'_>) -> bool {
     !alert.is_open()
