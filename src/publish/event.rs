@@ -57,7 +57,7 @@ pub struct Outgoing {
 impl Outgoing {
     /// Prepares an event for this subject, and truncates its lists if it is too large.
     pub(crate) fn new(subject: String, mut event: Event) -> Self {
-        truncate::fit(&mut event);
+        truncate::truncate_to(&mut event, EVENT_BYTES_MAX);
         Self { headers: event.headers(&subject), subject, event }
     }
 

@@ -123,7 +123,27 @@ impl Outbox {
     /// again at that time for subscribers that were reconnecting, unless its incident has a newer event by
     /// then.
     pub(crate) fn enqueue(&mut self, outgoing: Outgoing, repeat_at: Option<Stamp>) {
-        self.insert(outgoing, Stage::Held, repeat_at);
+        if self.by_id.contains_key(&outgoing.event.id) {
+            return;
+        }
+        let place = self.next_place;
+        self.next_place += 1;
+        if let Some(&before) = self.incidents.get(&outgoing.event.incident).and_then(BTreeSet::last) {
+            self.supersede(before);
+        }
+        self.incidents.entry(outgoing.event.incident.clone()).or_default().insert(place);
+        self.by_drop_priority.insert((DropPriority::of(&outgoing, true), place));
+        self.by_id.insert(outgoing.event.id.clone(), place);
+        let entry = Entry { outgoing, stage: Stage::Held, repeat_at, failures: 0, rejected: false };
+        self.entries.insert(place, entry);
+        self.set_stage(place, Stage::Held);
+        if self.entries.len() > self.limit {
+            if let Some(&delivered) = self.stages.repeats.first() {
+                self.remove(delivered);
+            } else if let Some(&(_, least)) = self.by_drop_priority.first() {
+                self.drop_one(least, Loss::NoRoom);
+            }
+        }
     }
 
     /// Replaces this standby's or reserve's outbox with the active watcher's events, so that we can deliver
@@ -133,7 +153,7 @@ impl Outbox {
             self.remove(place);
         }
         for event in events {
-            self.insert(event, Stage::Held, None);
+            self.enqueue(event, None);
         }
     }
 
@@ -141,7 +161,7 @@ impl Outbox {
     pub(crate) fn merge(&mut self, events: Vec<Outgoing>) {
         for event in events {
             let (incident, seq) = (event.event.incident.clone(), event.event.seq);
-            self.insert(event, Stage::Held, None);
+            self.enqueue(event, None);
             let behind = |place: &u64| {
                 let entry = &self.entries[place];
                 entry.outgoing.event.seq > seq && !matches!(entry.stage, Stage::InFlight { .. })
@@ -149,7 +169,7 @@ impl Outbox {
             let places = self.incidents.get(&incident).into_iter().flatten().copied();
             for place in places.filter(behind).collect::<Vec<_>>() {
                 let Some(entry) = self.remove(place) else { continue };
-                self.insert(entry.outgoing, Stage::Held, entry.repeat_at);
+                self.enqueue(entry.outgoing, entry.repeat_at);
             }
         }
     }
@@ -295,9 +315,7 @@ impl Outbox {
 
     /// Drops an event that can never be published.
     pub(crate) fn give_up(&mut self, place: u64, why: String) {
-        if self.entries.contains_key(&place) {
-            self.drop_one(place, Loss::Impossible(why));
-        }
+        self.drop_one(place, Loss::Impossible(why));
     }
 
     /// Whether the event at `place` was sent on the connection `generation` and is still unconfirmed.
@@ -374,36 +392,6 @@ impl Outbox {
         std::mem::take(&mut self.losses)
     }
 
-    fn insert(&mut self, outgoing: Outgoing, stage: Stage, repeat_at: Option<Stamp>) {
-        if self.by_id.contains_key(&outgoing.event.id) {
-            return;
-        }
-        let place = self.next_place;
-        self.next_place += 1;
-        let incident = outgoing.event.incident.clone();
-        let before = self.incidents.entry(incident).or_default().last().copied();
-        if let Some(before) = before {
-            self.supersede(before);
-        }
-        // Look up the incident again, because `supersede` may have removed its only event, and its index
-        // entry with it.
-        self.incidents.entry(outgoing.event.incident.clone()).or_default().insert(place);
-        self.by_drop_priority.insert((DropPriority::of(&outgoing, true), place));
-        self.by_id.insert(outgoing.event.id.clone(), place);
-        let entry = Entry { outgoing, stage, repeat_at, failures: 0, rejected: false };
-        self.entries.insert(place, entry);
-        self.set_stage(place, stage);
-        if self.entries.len() > self.limit
-            && let Some(place) = self.next_to_evict()
-        {
-            if self.stages.repeats.contains(&place) {
-                self.remove(place);
-            } else {
-                self.drop_one(place, Loss::NoRoom);
-            }
-        }
-    }
-
     /// Updates or removes the event at `place` because its incident now has a newer event.
     fn supersede(&mut self, place: u64) {
         let entry = &self.entries[&place];
@@ -420,10 +408,6 @@ impl Outbox {
                 self.by_drop_priority.insert((DropPriority::of(&entry.outgoing, false), place));
             }
         }
-    }
-
-    fn next_to_evict(&self) -> Option<u64> {
-        self.stages.repeats.first().or_else(|| self.by_drop_priority.first().map(|(_, place)| place)).copied()
     }
 
     fn drop_one(&mut self, place: u64, loss: Loss) {

@@ -389,8 +389,13 @@ fn left_out(group: &GroupView, peer: Option<&PeerView>, view: &ClusterView) -> B
         ("missing", missing, LIST_MAX),
         ("notes", view.remarks().count(), NOTES_MAX),
     ];
-    let truncated = lists.into_iter().filter(|(_, entries, max)| entries > max);
-    truncated.map(|(list, entries, max)| (list.to_owned(), (entries - max) as u64)).collect()
+    count_excess(&lists)
+}
+
+/// Returns a `left_out` field, from the name, the length and the limit of each list.
+pub(super) fn count_excess(lists: &[(&str, usize, usize)]) -> BTreeMap<String, u64> {
+    let truncated = lists.iter().filter(|(_, entries, max)| entries > max);
+    truncated.map(|(list, entries, max)| ((*list).to_owned(), (entries - max) as u64)).collect()
 }
 
 /// Returns the `group` field of an event.

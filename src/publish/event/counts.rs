@@ -24,15 +24,6 @@ pub(crate) fn sums(groups: usize, epoch: &EpochFacts) -> String {
     )
 }
 
-/// Returns text such as `1 more has a problem`, for the unhealthy groups that a summary doesn't name.
-pub(crate) fn more_unwell(more: u64) -> String {
-    if more == 1 {
-        "1 more has a problem".to_owned()
-    } else {
-        format!("{} more have problems", thousands(more))
-    }
-}
-
 /// Explains why there is no complete peer list from which to count the online peers.
 pub(crate) fn without_a_list(group: &GroupView) -> String {
     if group.authority.is_some() {

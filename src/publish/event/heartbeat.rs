@@ -6,10 +6,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::build::{event_epoch, event_group};
-use super::counts::{GROUPS_NAMED_MAX, WORST_NAMED_MAX};
+use super::build::{count_excess, event_epoch, event_group};
+use super::counts::{GROUPS_NAMED_MAX, PeerCounts, WORST_NAMED_MAX, sums};
 use crate::base::code;
-use crate::base::name::Name;
+use crate::base::name::{Name, thousands};
 use crate::base::stamp::millis;
 use crate::decide::alert::{Alert, AlertTable, Identity};
 use crate::decide::check::{self, Finding, Verdict};
@@ -81,7 +81,7 @@ impl Heartbeat {
             v: 1,
             timestamp: view.epoch.closed.to_string(),
             status,
-            summary: summary(view, findings, table, status, &unhealthy),
+            summary: format!("{status}: {}", summary(view, findings, table, &unhealthy)),
             epoch: event_epoch(&view.epoch, monitor),
             groups: groups.map(|group| event_group(group, table.impact(group, findings))).collect(),
             interval_ms: millis(interval),
@@ -121,20 +121,13 @@ pub(crate) fn worst_first(table: &AlertTable) -> Vec<&Alert> {
 }
 
 fn left_out(view: &ClusterView, table: &AlertTable) -> BTreeMap<String, u64> {
-    let beyond = |entries: usize, max: usize| entries.saturating_sub(max) as u64;
-    let missing = view.epoch.expected.saturating_sub(view.epoch.heard);
-    let lists = [
-        ("active", beyond(table.active().count(), LIST_MAX)),
-        ("missing", beyond(missing, LIST_MAX)),
-        ("groups", beyond(view.groups.len(), LIST_MAX)),
-        ("notes", beyond(view.remarks().count(), NOTES_MAX)),
-        ("announcements", view.epoch.counts.announcements_dropped),
-    ];
-    lists
-        .into_iter()
-        .filter(|(_, omitted)| *omitted > 0)
-        .map(|(list, omitted)| (list.to_owned(), omitted))
-        .collect()
+    count_excess(&[
+        ("active", table.active().count(), LIST_MAX),
+        ("missing", view.epoch.expected.saturating_sub(view.epoch.heard), LIST_MAX),
+        ("groups", view.groups.len(), LIST_MAX),
+        ("notes", view.remarks().count(), NOTES_MAX),
+        ("announcements", usize::try_from(view.epoch.counts.announcements_dropped).unwrap_or(usize::MAX), 0),
+    ])
 }
 
 /// Orders the groups for the heartbeat's `groups` list. If there are too many to list, the unhealthy groups
@@ -148,46 +141,26 @@ fn worst_groups_first<'a>(view: &'a ClusterView, unhealthy: &[&'a GroupView]) ->
     unhealthy.iter().copied().chain(healthy).collect()
 }
 
-fn summary(
-    view: &ClusterView,
-    findings: &[Finding],
-    table: &AlertTable,
-    status: Status,
-    unhealthy: &[&GroupView],
-) -> String {
-    if view.groups.len() > GROUPS_NAMED_MAX {
-        return summary_of_many(view, findings, table, status, unhealthy);
-    }
-    let heard = format!("{} of {} servers responded", view.epoch.heard, view.epoch.expected);
-    let groups = view.groups.iter().map(|group| {
-        let online = super::PeerCounts::new(group, table.impact(group, findings), findings).describe(group);
+/// Describes each group or, if there are many, the worst, as in `1,112 groups, 9,999 of 10,001 servers
+/// responded; d0: 8 of 9 peers online, …; 2 more …`.
+fn summary(view: &ClusterView, findings: &[Finding], table: &AlertTable, unhealthy: &[&GroupView]) -> String {
+    let describe = |group: &GroupView| {
+        let online = PeerCounts::new(group, table.impact(group, findings), findings).describe(group);
         if view.groups.len() == 1 { online } else { format!("{}: {online}", group.key) }
-    });
-    let groups: Vec<String> = groups.collect();
-    format!(
-        "{}: {heard}; {}",
-        status.as_str(),
-        if groups.is_empty() { "no meta group".to_owned() } else { groups.join("; ") }
-    )
-}
-
-/// Returns a summary such as `alerting: 1,112 groups, 9,999 of 10,001 servers responded; d0: 8 of 9 peers
-/// online, …; 2 more …`.
-fn summary_of_many(
-    view: &ClusterView,
-    findings: &[Finding],
-    table: &AlertTable,
-    status: Status,
-    unhealthy: &[&GroupView],
-) -> String {
-    let mut text = format!("{}: {}", status.as_str(), super::counts::sums(view.groups.len(), &view.epoch));
-    for group in unhealthy.iter().take(WORST_NAMED_MAX) {
-        let online = super::PeerCounts::new(group, table.impact(group, findings), findings).describe(group);
-        text.push_str(&format!("; {}: {online}", group.key));
+    };
+    let mut parts = Vec::new();
+    if view.groups.len() > GROUPS_NAMED_MAX {
+        parts.push(sums(view.groups.len(), &view.epoch));
+        parts.extend(unhealthy.iter().copied().take(WORST_NAMED_MAX).map(describe));
+        match unhealthy.len().saturating_sub(WORST_NAMED_MAX) {
+            0 => {}
+            1 => parts.push("1 more has a problem".to_owned()),
+            more => parts.push(format!("{} more have problems", thousands(more as u64))),
+        }
+    } else {
+        parts.push(format!("{} of {} servers responded", view.epoch.heard, view.epoch.expected));
+        parts.extend(view.groups.iter().map(describe));
+        parts.extend(view.groups.is_empty().then(|| "no meta group".to_owned()));
     }
-    match unhealthy.len().saturating_sub(WORST_NAMED_MAX) {
-        0 => {}
-        more => text.push_str(&format!("; {}", super::counts::more_unwell(more as u64))),
-    }
-    text
+    parts.join("; ")
 }

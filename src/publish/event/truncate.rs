@@ -2,17 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{EVENT_BYTES_MAX, Outgoing};
+use super::Outgoing;
 use crate::message::{Advice, Event};
 
-/// Removes entries from the longest list until the event has at most [`EVENT_BYTES_MAX`] bytes or all lists
-/// are empty. The state, the names, the numbers, the summary and a warning against data loss stay complete.
-pub(super) fn fit(event: &mut Event) {
-    truncate_to(event, EVENT_BYTES_MAX);
-}
-
-/// Truncates an event's lists until its payload is at most `limit` bytes.
-fn truncate_to(event: &mut Event, limit: usize) {
+/// Removes entries from the longest list until the event has at most `limit` bytes or all lists are empty. The
+/// state, the names, the numbers, the summary and a warning against data loss stay complete.
+pub(super) fn truncate_to(event: &mut Event, limit: usize) {
     while bytes(event) > limit {
         let Some(list) = drop_repetition(event).or_else(|| drop_entry(event)) else { return };
         *event.left_out.entry(list.to_owned()).or_default() += 1;
@@ -171,6 +166,7 @@ impl TruncatableField for BTreeMap<String, String> {
 mod tests {
     use super::*;
     use crate::message::Diagnosis;
+    use crate::publish::event::EVENT_BYTES_MAX;
 
     /// A real event with as much content as possible, from servers whose names have this many bytes.
     fn largest_event(name_bytes: usize) -> Event {
@@ -197,7 +193,7 @@ mod tests {
         for name_bytes in [2, 63, 128] {
             let original = largest_event(name_bytes);
             let mut event = original.clone();
-            fit(&mut event);
+            truncate_to(&mut event, EVENT_BYTES_MAX);
             assert!(bytes(&event) <= EVENT_BYTES_MAX, "{name_bytes}: {} bytes", bytes(&event));
             assert!(bytes(&event) > EVENT_BYTES_MAX * 3 / 4, "{name_bytes}: no more is cut than must be");
             let omitted = |list: &str| event.left_out.get(list).map_or(0, |count| *count as usize);
@@ -265,7 +261,7 @@ mod tests {
         let kept = include_str!("../../../tests/data/events/v1/meta_001-firing-observed.json");
         let event: Event = serde_json::from_str(kept).expect("an event");
         let mut fitted = event.clone();
-        fit(&mut fitted);
+        truncate_to(&mut fitted, EVENT_BYTES_MAX);
         assert_eq!(fitted, event);
     }
 }

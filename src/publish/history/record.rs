@@ -110,7 +110,7 @@ impl Description {
 }
 
 /// One outage within an incident. In a crash loop, the alert stays open between outages.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct OutagePeriod {
     /// How many times the incident had reopened when this outage began.
     flap: u32,
@@ -230,13 +230,8 @@ impl IncidentRecord {
             periods: vec![OutagePeriod {
                 flap: alert.flaps,
                 first_seq: seq,
-                returned_seq: None,
                 since: since.clone(),
-                silent_since: None,
-                ended: None,
-                worst: None,
-                impact: None,
-                lost: Vec::new(),
+                ..OutagePeriod::default()
             }],
             since,
             ended: None,
