@@ -1,7 +1,5 @@
 //! The most likely cause of what happened to a peer, with the reasons.
 
-use std::fmt;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -84,11 +82,4 @@ pub enum CauseKind {
     /// The cause is unknown.
     #[serde(other)]
     Unknown,
-}
-
-/// Prints the name that is used in events.
-impl fmt::Display for CauseKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::{Availability, CatchUpState, Grounds, Reason, Severity, State, Status};
+use super::{Availability, CatchUpState, CauseKind, Grounds, Reason, Severity, State, Status};
 
 macro_rules! display_as_serialized {
     ($($name:ty),*) => {$(
@@ -17,4 +17,4 @@ macro_rules! display_as_serialized {
     )*};
 }
 
-display_as_serialized!(Availability, CatchUpState, Grounds, Reason, Severity, State, Status);
+display_as_serialized!(Availability, CatchUpState, CauseKind, Grounds, Reason, Severity, State, Status);

@@ -26,10 +26,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ActiveAlert, Heartbeat, Status};
-use super::{Event, EventEpoch, SEQ_MAX};
+use super::{ActiveAlert, Event, EventEpoch, Heartbeat, SEQ_MAX, Severity, State, Status};
 use crate::base::code;
-use crate::message::{Severity, State};
 pub(crate) use senders::SavedSystem;
 use senders::System;
 pub use silence::Quiet;
@@ -372,7 +370,6 @@ impl Incidents {
         system.ids = heartbeat.system.iter().chain(aliases.clone()).cloned().collect();
         let name = &heartbeat.monitor.name;
         let competitor = system.record_sender(heartbeat, now);
-        system.record_delay(instance, &heartbeat.timestamp, now);
         let competitor =
             competitor.map(|competitor| OtherSender::Watcher { names: [competitor, name.clone()] });
         let renamed = self.follow_renaming(|system| system.quiet);

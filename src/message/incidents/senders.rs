@@ -31,7 +31,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 const INTERLEAVINGS_MIN: u32 = 3;
 
 /// A system whose heartbeats are received.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct System {
     /// When the system's heartbeats started, or resumed after a silence.
     pub(super) began: Duration,
@@ -61,7 +61,7 @@ pub(crate) struct SavedSystem {
 }
 
 /// A watcher that sends heartbeats for the system.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct HeartbeatSender {
     name: String,
     /// When the watcher's heartbeats started, or resumed after a silence.
@@ -79,18 +79,7 @@ struct HeartbeatSender {
 
 impl System {
     pub(super) fn new(now: Duration, promised: Duration) -> Self {
-        Self {
-            began: now,
-            last: now,
-            quiet: false,
-            reported: false,
-            ids: BTreeSet::new(),
-            recent_gaps: VecDeque::new(),
-            promised,
-            last_announced_interval: None,
-            senders: BTreeMap::new(),
-            blind: None,
-        }
+        Self { began: now, last: now, promised, ..Self::default() }
     }
 
     pub(super) fn save(&self) -> SavedSystem {
@@ -210,9 +199,10 @@ impl System {
         if before.is_none() {
             self.make_room();
         }
-        let sender =
-            self.senders.entry(instance.to_owned()).or_insert_with(|| HeartbeatSender::new(name, delay, now));
+        let new = || HeartbeatSender { name: name.clone(), delay, ..HeartbeatSender::default() };
+        let sender = self.senders.entry(instance.to_owned()).or_insert_with(new);
         sender.last = now;
+        sender.delay.record(&heartbeat.timestamp, now);
         if since.is_none() {
             sender.interleavings.clear();
             sender.began = now;
@@ -240,10 +230,6 @@ impl System {
     pub(super) fn delay_of(&self, instance: &str) -> DeliveryDelay {
         let last = || self.senders.values().max_by_key(|sender| sender.last);
         self.senders.get(instance).or_else(last).map(|sender| sender.delay).unwrap_or_default()
-    }
-
-    pub(super) fn record_delay(&mut self, instance: &str, timestamp: &str, now: Duration) {
-        self.senders.get_mut(instance).into_iter().for_each(|sender| sender.delay.record(timestamp, now));
     }
 
     /// Makes room for another watcher by forgetting the one that has been silent for longest.
@@ -315,18 +301,4 @@ impl System {
 /// Returns the minimum heartbeat timeout for a watcher with this interval.
 pub(super) fn timeout_for_interval(interval: Duration) -> Duration {
     interval.min(INTERVAL_MAX).saturating_mul(4)
-}
-
-impl HeartbeatSender {
-    fn new(name: &str, delay: DeliveryDelay, now: Duration) -> Self {
-        Self {
-            name: name.to_owned(),
-            began: now,
-            last: now,
-            unconfirmed_changes: BTreeSet::new(),
-            interleavings: BTreeMap::new(),
-            competitors: BTreeSet::new(),
-            delay,
-        }
-    }
 }
