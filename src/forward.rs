@@ -63,7 +63,6 @@ mod alerts;
 pub(crate) mod answer;
 mod audience;
 mod blind;
-mod chat;
 mod delivery_log;
 mod dispatcher;
 mod document;

@@ -3,14 +3,14 @@
 use super::accepted::AcceptedPosts;
 use super::alertmanager::{AlertmanagerAlerts, PostedStates};
 use super::answer::{Answer, Meaning};
-use super::audience::{ReceiverAudience, Relevance};
+use super::audience::{ReceiverAudience, Relevance, is_redundant_in_chat};
 use super::identity::AlertIdentity;
 use super::notification::Notification;
 use super::pacing::Priority;
 use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
 use super::webhook::{Delivery, RejectionOutcome, WebhookQueue};
-use super::{Post, ReceiverKind, chat};
+use super::{Post, ReceiverKind};
 use crate::base::log::Line;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
@@ -257,7 +257,7 @@ impl Receiver {
                 while self.audience == ReceiverAudience::Chat
                     && next
                         .as_ref()
-                        .is_some_and(|next| chat::is_redundant(next, queue.is_over(), &self.accepted))
+                        .is_some_and(|next| is_redundant_in_chat(next, queue.is_over(), &self.accepted))
                 {
                     queue.skip(now);
                     next = queue.next(systems, now);

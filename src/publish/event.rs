@@ -13,18 +13,15 @@ mod truncate;
 use crate::decide::advice::shell_quoted;
 use crate::message::{Advice, Cause, Event, Severity};
 
-pub(crate) use build::build;
-pub(crate) use build::{EventContext, event_group};
-pub(crate) use build::{event_epoch, evidence, opinion, page_summary};
+pub(crate) use build::{EventContext, build, event_epoch, event_group, evidence, opinion, page_summary};
 pub(crate) use counts::{
     GROUPS_NAMED_MAX, PeerCounts, failures_survived, peers_online, peers_online_as_listed,
     peers_online_briefly, sums, without_a_list,
 };
 pub(crate) use explain::explain_finding;
-pub(crate) use heartbeat::fit::fit_heartbeat;
 pub(crate) use snapshot::Snapshot;
 pub(crate) use summary::{group_headline, well};
-pub(crate) use truncate::{Fit, fit_to, header_bytes};
+pub(crate) use truncate::{Fit, fit_heartbeat, fit_to, header_bytes};
 
 /// The maximum size of an event as JSON, in bytes. A larger event has its lists truncated until it fits. An
 /// event can exceed this size only if the names in it are over a hundred bytes each.

@@ -1,7 +1,5 @@
 //! Builds a poll's heartbeat.
 
-pub(super) mod fit;
-
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
