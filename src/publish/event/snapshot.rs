@@ -32,13 +32,8 @@ struct SnapshotEpoch {
     expected: u64,
     heard: u64,
     missing: Vec<Name>,
-    rejected: u64,
-    late: u64,
-    duplicate: u64,
-    conflicting: u64,
-    unexpected: u64,
-    dropped: u64,
-    announcements_dropped: u64,
+    #[serde(flatten)]
+    counts: Counts,
     rejects: Vec<String>,
     elapsed_ms: u64,
 }
@@ -184,21 +179,13 @@ pub(crate) fn part(part: Part) -> &'static str {
 }
 
 fn snapshot_epoch(view: &ClusterView, epoch: EventEpoch) -> SnapshotEpoch {
-    let Counts { rejected, late, duplicate, conflicting, unexpected, dropped, announcements_dropped } =
-        view.epoch.counts;
     SnapshotEpoch {
         id: epoch.id,
         ended: epoch.ended,
         expected: epoch.expected,
         heard: epoch.heard,
         missing: view.epoch.missing.clone(),
-        rejected,
-        late,
-        duplicate,
-        conflicting,
-        unexpected,
-        dropped,
-        announcements_dropped,
+        counts: view.epoch.counts,
         rejects: view.epoch.rejects.iter().map(|(_, detail)| detail.clone()).collect(),
         elapsed_ms: epoch.elapsed_ms,
     }
