@@ -71,10 +71,6 @@ pub(super) struct Alerts {
 }
 
 impl Alerts {
-    pub(super) fn iter(&self) -> impl Iterator<Item = &AlertmanagerAlert> {
-        self.alerts.values()
-    }
-
     pub(super) fn by_identity(&self) -> &AlertmanagerAlerts {
         &self.alerts
     }
@@ -333,7 +329,7 @@ impl Alerts {
             |incident: &String| self.open_incidents.get(incident).and_then(|open| open.system.clone());
         // Don't save resolutions that every Alertmanager has accepted. By the time we restart, another
         // forwarder may have reopened the alert, and repeating our old resolution would close it.
-        let alerts = self.iter().filter(|alert| !is_resolution_accepted(alert, receivers));
+        let alerts = self.alerts.values().filter(|alert| !is_resolution_accepted(alert, receivers));
         let saved = alerts.map(|alert| SavedAlertmanagerAlert {
             identity: alert.identity.clone(),
             annotations: alert.annotations.clone(),

@@ -122,7 +122,7 @@ fn longest_wait<'a>(dispatcher: &'a Dispatcher, systems: &Systems, now: Stamp) -
     }
     // Any member of an Alertmanager cluster can notify, so an alert counts as delivered once one member
     // has accepted it.
-    for alert in alerts.iter() {
+    for alert in alerts.by_identity().values() {
         let at_each: Option<Vec<Stamp>> =
             alertmanagers(receivers).map(|it| it.critical_waiting_since(alert, systems, now)).collect();
         let since = at_each.into_iter().flatten().max_by_key(|at| at.steady_ns());

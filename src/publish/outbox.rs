@@ -371,12 +371,6 @@ impl Outbox {
         !self.stages.held.is_empty()
     }
 
-    /// Whether the outbox is empty.
-    #[cfg(test)]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
     /// Returns the number of confirmed deliveries since startup.
     pub(crate) fn delivered(&self) -> u64 {
         self.delivered

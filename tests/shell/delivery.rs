@@ -93,7 +93,7 @@ fn deliver(url: &str, user: &'static str, inbox: &str, mode: Mode, events: Vec<O
             dispatcher.enqueue(event, clock.now());
         }
         dispatcher.outbox.release(u64::MAX);
-        while !dispatcher.outbox.is_empty() {
+        while dispatcher.outbox.iter().next().is_some() {
             let mut effects = Vec::new();
             dispatcher.advance(clock.now(), &mut effects);
             for effect in effects {

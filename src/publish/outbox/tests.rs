@@ -228,7 +228,7 @@ fn event_is_republished_once_unless_superseded() {
     assert_eq!(ids(&batch), ["a.1", "b.2"]);
     accept_all(&mut outbox, &batch, 1, 3_001);
     outbox.confirm(1, at(3_001));
-    assert!(outbox.is_empty(), "once");
+    assert!(outbox.entries.is_empty(), "once");
     check(&outbox);
 }
 
@@ -285,7 +285,7 @@ fn overflow_keeps_newest_event_per_incident() {
     while let Some(event) = outbox.dispatch_to_stream(1, 1, 1).pop() {
         outbox.arrived(event.place, 1);
     }
-    assert!(outbox.is_empty());
+    assert!(outbox.entries.is_empty());
 }
 
 /// Applies operations in random order, and checks that every event is delivered, waiting or counted as

@@ -44,7 +44,7 @@ impl AuxState {
 }
 
 /// The digests, and optionally the contents, of the auxiliary states that accompany a replicated state.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Offers {
     #[serde(rename = "annexes", default, skip_serializing_if = "BTreeMap::is_empty")]
     aux_states: BTreeMap<String, Offer>,
@@ -62,14 +62,6 @@ struct Offer {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content: Option<Arc<RawValue>>,
 }
-
-impl PartialEq for Offer {
-    fn eq(&self, other: &Self) -> bool {
-        self.digest == other.digest && self.content.is_some() == other.content.is_some()
-    }
-}
-
-impl Eq for Offer {}
 
 /// One watcher's inventory, incident history and restart records, and which of them still have to be parsed,
 /// saved or sent.

@@ -101,7 +101,7 @@ fn split(text: &str, room: usize) -> Vec<&str> {
 }
 
 /// A chunk is not valid, or the complete text is not a valid state.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) struct Rejected;
 
 /// The chunks received so far for one replicated state from one sender.
@@ -215,11 +215,12 @@ mod tests {
         assert!(chunks.len() > 1);
         let mut reassembly = Reassembly::default();
         for chunk in chunks.iter().skip(1).chain(chunks.iter().skip(1)).cloned() {
-            assert_eq!(reassembly.add("a", chunk, at(0)), Ok(None));
+            assert!(reassembly.add("a", chunk, at(0)).unwrap().is_none());
         }
         // A chunk from another sender restarts the reassembly.
-        assert_eq!(reassembly.clone().add("b", chunks[0].clone(), at(0)), Ok(None));
-        assert_eq!(reassembly.add("a", chunks[0].clone(), at(0)), Ok(Some((state, Offers::default()))));
+        assert!(reassembly.clone().add("b", chunks[0].clone(), at(0)).unwrap().is_none());
+        let (complete, offers) = reassembly.add("a", chunks[0].clone(), at(0)).unwrap().unwrap();
+        assert_eq!((complete, serde_json::json!(offers)), (state, serde_json::json!({})));
         let bad = |index: usize, count: usize, text: &str| Chunk {
             version: version(),
             index,
@@ -227,7 +228,7 @@ mod tests {
             text: text.into(),
         };
         for (index, count) in [(0, 0), (5, 5), (0, usize::MAX), (usize::MAX, 2)] {
-            assert_eq!(reassembly.add("a", bad(index, count, ""), at(0)), Err(Rejected));
+            assert!(reassembly.add("a", bad(index, count, ""), at(0)).is_err());
         }
         for text in [
             "",
@@ -235,7 +236,7 @@ mod tests {
             r#"{"alerts":[]}"#,
             r#"{"alerts":[],"version":{"term":1,"revision":2,"writer":"a"}}"#,
         ] {
-            assert_eq!(reassembly.add("a", bad(0, 1, text), at(0)), Err(Rejected), "{text}");
+            assert!(reassembly.add("a", bad(0, 1, text), at(0)).is_err(), "{text}");
         }
     }
 }
