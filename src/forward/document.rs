@@ -101,8 +101,9 @@ pub(super) struct QuorumResolution {
     pub(super) summary: String,
 }
 
-/// The fields of an event that people get to see. Unlike [`Event`], this accepts any stored event, and
-/// keeps the name of a cause that only a newer watcher knows.
+/// The fields of an event that people get to see. They are read from the JSON, because an [`Event`] can't supply
+/// them: it reads a newer watcher's cause as `unknown`, takes an invalid `local_impact` for an absent one, and
+/// rejects a stored event that lacks a required field.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct EventFields {
