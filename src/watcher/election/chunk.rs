@@ -199,7 +199,7 @@ mod tests {
         let text = "x".repeat(2 * CHUNK_BYTES);
         for index in 0..1_020 {
             let chunk = Chunk { version: version(), index, count: 1_021, text: text.clone() };
-            let _ = reassembly.add("stranger", chunk, at(0));
+            assert!(!matches!(reassembly.add("stranger", chunk, at(0)), Ok(Some(_))));
             assert!(reassembly.bytes <= BYTES_MAX);
         }
         assert!(reassembly.bytes > 0);
