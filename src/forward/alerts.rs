@@ -71,10 +71,6 @@ pub(super) struct Alerts {
 }
 
 impl Alerts {
-    pub(super) fn iter(&self) -> impl Iterator<Item = &AlertmanagerAlert> {
-        self.alerts.values()
-    }
-
     pub(super) fn by_identity(&self) -> &AlertmanagerAlerts {
         &self.alerts
     }
@@ -228,7 +224,7 @@ impl Alerts {
         // Re-trigger a page only if its group has a quorum, because a partitioned watcher may still list a
         // server that has recovered. Alerts about a lost quorum or an unreachable site are exempt, because
         // their group has no quorum for as long as they are open.
-        let is_group_outage = matches!(open.identity.check.code(), Some(code::META_006 | code::META_101));
+        let is_group_outage = matches!(open.identity.check.as_deref(), Some(code::META_006 | code::META_101));
         if !(has_quorum || is_group_outage) || now.since(open.posted_at) < RETRIGGER_INTERVAL {
             return None;
         }
@@ -333,7 +329,7 @@ impl Alerts {
             |incident: &String| self.open_incidents.get(incident).and_then(|open| open.system.clone());
         // Don't save resolutions that every Alertmanager has accepted. By the time we restart, another
         // forwarder may have reopened the alert, and repeating our old resolution would close it.
-        let alerts = self.iter().filter(|alert| !is_resolution_accepted(alert, receivers));
+        let alerts = self.alerts.values().filter(|alert| !is_resolution_accepted(alert, receivers));
         let saved = alerts.map(|alert| SavedAlertmanagerAlert {
             identity: alert.identity.clone(),
             annotations: alert.annotations.clone(),

@@ -3,14 +3,14 @@
 use super::accepted::AcceptedPosts;
 use super::alertmanager::{AlertmanagerAlerts, PostedStates};
 use super::answer::{Answer, Meaning};
-use super::audience::{ReceiverAudience, Relevance};
+use super::audience::{ReceiverAudience, Relevance, is_redundant_in_chat};
 use super::identity::AlertIdentity;
 use super::notification::Notification;
 use super::pacing::Priority;
 use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
 use super::webhook::{Delivery, RejectionOutcome, WebhookQueue};
-use super::{Post, ReceiverKind, chat};
+use super::{Post, ReceiverKind};
 use crate::base::log::Line;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
@@ -257,7 +257,7 @@ impl Receiver {
                 while self.audience == ReceiverAudience::Chat
                     && next
                         .as_ref()
-                        .is_some_and(|next| chat::is_redundant(next, queue.is_over(), &self.accepted))
+                        .is_some_and(|next| is_redundant_in_chat(next, queue.is_over(), &self.accepted))
                 {
                     queue.skip(now);
                     next = queue.next(systems, now);
@@ -301,11 +301,10 @@ impl Receiver {
         let mut lines = Vec::new();
         match (&mut self.backlog, meaning) {
             (ReceiverBacklog::States(posted), Meaning::Taken) => {
-                posted.record_outcome(true, now);
-                lines.extend(posted.take_delivered().iter().map(|post| post.log_line(&self.name)));
+                lines.extend(posted.record_accepted(now).iter().map(|post| post.log_line(&self.name)));
             }
             (ReceiverBacklog::States(posted), Meaning::Later(_) | Meaning::Misdirected) => {
-                posted.record_outcome(false, now)
+                posted.record_failure()
             }
             (ReceiverBacklog::Events(queue), Meaning::Taken) => queue.record_accepted(is_repeated, now),
             (ReceiverBacklog::Events(queue), Meaning::Later(_) | Meaning::Misdirected) => {
@@ -334,7 +333,8 @@ impl Receiver {
     }
 
     fn rejected_alert_line(&self, identity: &AlertIdentity, answer: &Answer) -> Line {
-        let [check, peer] = [identity.check.code(), identity.peer.as_deref()].map(Option::unwrap_or_default);
+        let [check, peer] =
+            [identity.check.as_deref(), identity.peer.as_deref()].map(Option::unwrap_or_default);
         let about = format!("{check} {peer}");
         let (why, hint) = answer.in_words();
         let text = format!("{} rejected alert {} (will retry): {why}", self.name, about.trim_end());
@@ -347,13 +347,8 @@ impl Receiver {
         let (why, hint) = answer.in_words();
         let (name, id) = (&self.name, printable(id));
         let text = match (again, replaced) {
-            (_, true) => format!(
-                "{name} rejected event {id} (skipping to the incident's next event): \
-                 {why}"
-            ),
-            (false, false) => {
-                format!("{name} rejected event {id} (will retry): {why}")
-            }
+            (_, true) => format!("{name} rejected event {id} (skipping to the incident's next event): {why}"),
+            (false, false) => format!("{name} rejected event {id} (will retry): {why}"),
             (true, false) => return None,
         };
         Some(Line::error(text).hint(hint))

@@ -138,6 +138,27 @@ pub(crate) fn build(
     Some(Outgoing::new(event.subject(context.prefix, alert.subject_name.as_str()), event))
 }
 
+impl Event {
+    /// Sets the impact and the catch-up from the inventory of streams and consumers.
+    fn add_assets(
+        &mut self,
+        Transition { alert, reason, .. }: &Transition,
+        peer: Option<&PeerView>,
+        reports: &AssetReports,
+    ) {
+        let identity = &alert.identity;
+        // After a peer is removed, the servers reassign its replicas, so the inventory is out of date.
+        let applies = carries_impact(identity.check) && *reason != Reason::Removed;
+        let Some(report) = reports.get(&identity.group).filter(|_| applies) else { return };
+        self.catch_up = peer.filter(|_| *reason == Reason::Recovered).and_then(|peer| {
+            let done = || peer.name.as_ref().map(|name| CatchUp::done(name.as_str().to_owned()));
+            report.catch_up_after(peer, alert.since).or_else(done)
+        });
+        self.recovered_at = alert.recovered_at().map(|at| at.to_string());
+        self.impact = Some(report.impact.clone());
+    }
+}
+
 /// Whether a resolved alert was about a server that was only unreachable during a lost quorum.
 fn has_kept_running(alert: &Alert, group: &GroupView, peer: &PeerView, context: &EventContext<'_>) -> bool {
     !alert.is_open()
@@ -368,8 +389,13 @@ fn left_out(group: &GroupView, peer: Option<&PeerView>, view: &ClusterView) -> B
         ("missing", missing, LIST_MAX),
         ("notes", view.remarks().count(), NOTES_MAX),
     ];
-    let truncated = lists.into_iter().filter(|(_, entries, max)| entries > max);
-    truncated.map(|(list, entries, max)| (list.to_owned(), (entries - max) as u64)).collect()
+    count_excess(&lists)
+}
+
+/// Returns a `left_out` field, from the name, the length and the limit of each list.
+pub(super) fn count_excess(lists: &[(&str, usize, usize)]) -> BTreeMap<String, u64> {
+    let truncated = lists.iter().filter(|(_, entries, max)| entries > max);
+    truncated.map(|(list, entries, max)| ((*list).to_owned(), (entries - max) as u64)).collect()
 }
 
 /// Returns the `group` field of an event.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::chunk::Rejected;
 use super::timing::{RESPONSE_WINDOW, SUBSCRIBED_WITHIN};
 use super::{CANDIDATES_MAX, Chunk, Election, PeerMessage, Role, StateUpdate};
 use crate::base::stamp::Stamp;
@@ -67,28 +68,26 @@ impl Election {
         if let Some(asks) = message.asks.as_ref().filter(|asks| asks.holder == self.me.instance) {
             self.replication.receive_request(asks);
         }
-        chunk.map_or(StateUpdate::Nothing, |chunk| self.receive_chunk(&message, chunk, now))
+        let Some(chunk) = chunk else { return StateUpdate::Nothing };
+        let update = self.receive_chunk(&message.instance, chunk, now);
+        self.refused += u64::from(update.is_err());
+        update.unwrap_or(StateUpdate::Nothing)
     }
 
-    fn receive_chunk(&mut self, message: &PeerMessage, chunk: Chunk, now: Stamp) -> StateUpdate {
-        let sender = message.instance.as_str();
+    fn receive_chunk(&mut self, sender: &str, chunk: Chunk, now: Stamp) -> Result<StateUpdate, Rejected> {
         if matches!(self.role, Role::Active | Role::Candidate) {
             let before = self.replication.version().cloned();
-            let (update, readable) =
-                self.replication.receive_requested(sender, chunk, self.role == Role::Active, now);
-            self.refused += u64::from(!readable);
+            let update = self.replication.receive_requested(sender, chunk, self.role == Role::Active, now);
             if self.role == Role::Candidate && self.replication.version() != before.as_ref() {
                 self.announce_new_rank(now);
             }
             return update;
         }
-        let leader = self.claims.leader(self.timing, self.interval, now);
-        if leader.is_none_or(|leader| leader.message.instance != sender) {
-            return StateUpdate::Nothing;
+        if self.leader(now).is_none_or(|leader| leader.message.instance != sender) {
+            return Ok(StateUpdate::Nothing);
         }
         let inherits = !self.collects(now);
-        let (update, readable) = self.replication.receive_active(sender, chunk, inherits, now);
-        self.refused += u64::from(!readable);
+        let update = self.replication.receive_active(sender, chunk, inherits, now);
         if self.replication.unmerged().is_some() {
             let soon = self.rng.part_of(self.timing.pace());
             self.send_by(now.plus(soon));
@@ -120,7 +119,7 @@ impl Election {
         if self.replication.is_of_newcomer(message.origin_ns, now) {
             // Following this watcher would replace our record of the streams with its own, and hide their loss.
             // It steps down once we are active in a higher term.
-            if self.role == Role::Active && message.active_rank() > (self.own_term(), self.own_rank()) {
+            if self.role == Role::Active && self.is_outranked_by(message) {
                 self.become_active(now);
             }
             return;
@@ -132,8 +131,7 @@ impl Election {
         if self.role == Role::Active {
             return;
         }
-        let leader = self.claims.leader(self.timing, self.interval, now);
-        if leader.is_some_and(|leader| leader.message.instance == message.instance) {
+        if self.leader(now).is_some_and(|leader| leader.message.instance == message.instance) {
             self.watchers = self.watchers.saturating_mul(3).checked_div(4).unwrap_or(1).max(message.watchers);
             self.standbys.clone_from(&message.standbys);
             self.restart_takeover_timer(now);
