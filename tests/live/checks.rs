@@ -132,7 +132,7 @@ async fn optional_checks_fire_only_when_enabled() {
     assert_eq!(flapping.measure.map(|measure| measure.value), Some(2), "{flapping:?}");
     if tested_version().is_none_or(|version| version != "2.10.25") {
         let diagnosed = |event: &Event| event.check == "META_003" && !event.diagnosis.is_empty();
-        let diagnosed = watch.expect("the terms", diagnosed).await.event.diagnosis.clone();
+        let diagnosed = watch.expect("the terms", diagnosed).await.event.diagnosis;
         let leads = |diagnosis: &Diagnosis| {
             diagnosis.asked == "RAFTZ" && diagnosis.says.starts_with("leads in term ")
         };
@@ -142,7 +142,7 @@ async fn optional_checks_fire_only_when_enabled() {
     cluster.kill(&follower).unwrap();
     cluster.boot(&follower).unwrap();
     let restarted = expect(&mut watch, "SERVER_008", State::Firing).await.event;
-    assert_eq!(restarted.peer.clone().and_then(|peer| peer.name), Some(follower.clone()));
+    assert_eq!(restarted.peer.as_ref().and_then(|peer| peer.name.as_ref()), Some(&follower));
     cluster.wait_until_healthy().await.unwrap();
     cluster.stop(&follower).await.unwrap();
     watch.expect_peer(&follower, State::Firing).await;
@@ -150,7 +150,7 @@ async fn optional_checks_fire_only_when_enabled() {
     let smaller = expect(&mut watch, "META_007", State::Firing).await.event;
     let caution = "Don't start or reconnect it with its old store";
     assert_eq!(smaller.summary, format!("c1: {follower} was removed from the meta group. {caution}."));
-    let because = smaller.cause.clone().unwrap().because;
+    let because = smaller.cause.as_ref().unwrap().because.as_slice();
     assert_eq!(because, [format!("{follower} was removed while it was down")]);
     watch.stop().await;
 }
@@ -167,7 +167,7 @@ async fn server_version_mismatch_fires_alert() {
     let cluster = Cluster::start(layout).await.unwrap();
     let mut watch = cluster.watch(all()).await.unwrap();
     let reported = expect(&mut watch, "SERVER_002", State::Firing).await.event;
-    assert_eq!(reported.peer.clone().and_then(|peer| peer.name).as_deref(), Some("s3"));
+    assert_eq!(reported.peer.as_ref().and_then(|peer| peer.name.as_deref()), Some("s3"));
     assert!(
         reported.summary.starts_with(&format!("c1: s3 is running nats-server {other} instead of ")),
         "{}",

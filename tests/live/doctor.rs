@@ -502,8 +502,7 @@ async fn commands_work_without_inbox_prefix_flag() {
     let credentials = ["--user", "metawatch", "--password", "metawatch"];
     let both = [&credentials[..], &OWN[..4]].concat();
     let running = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &both).unwrap();
-    let system =
-        watch.expect_heartbeat("a system", |beat| beat.calm && beat.system.is_some()).await.system.clone();
+    let system = watch.expect_heartbeat("a system", |beat| beat.calm && beat.system.is_some()).await.system;
     for words in ["check", "view", "impact", "history", "ok-to-stop s1 --wait 60s"] {
         let mut command = Command::new(BINARY);
         command.args(words.split(' ')).args(credentials).args(["--server", &cluster.urls()]).env_clear();

@@ -35,7 +35,7 @@ async fn frozen_leader_alert_resolves_when_it_resumes() {
     cluster.freeze(&leader).unwrap();
     let firing = watch.expect_peer(&leader, State::Firing).await;
     check(&firing, Grounds::Observed, &[CauseKind::FrozenOrPartitioned]);
-    let witnesses = firing.event.evidence.clone().unwrap().witnesses;
+    let witnesses = &firing.event.evidence.as_ref().unwrap().witnesses;
     let second = |witness: &String| witness == "standstill" || witness == "contact";
     assert!(witnesses.iter().any(second), "{witnesses:?}");
     cluster.thaw(&leader).unwrap();
@@ -54,7 +54,7 @@ async fn gateways_reveal_crash_of_only_server_in_cluster() {
     cluster.kill(&follower).unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
     check(&firing, Grounds::Observed, &[CauseKind::CrashedOrUnreachable]);
-    let witnesses = firing.event.evidence.clone().unwrap().witnesses;
+    let witnesses = &firing.event.evidence.as_ref().unwrap().witnesses;
     assert!(witnesses.iter().any(|witness| witness == "disconnected"), "{witnesses:?}");
     cluster.boot(&follower).unwrap();
     watch.expect_peer(&follower, State::Resolved).await;
@@ -319,10 +319,10 @@ async fn full_disk_fires_although_peer_is_not_marked_offline() {
     let firing = watch.expect_peer("s3", State::Firing).await;
     check(&firing, Grounds::Observed, &[CauseKind::JetstreamDisabled]);
     assert_eq!(
-        firing.event.evidence.clone().map(|evidence| (evidence.flag, evidence.disabled)),
+        firing.event.evidence.as_ref().map(|evidence| (evidence.flag, evidence.disabled)),
         Some((Some(false), true))
     );
-    let because = firing.event.cause.clone().map(|cause| cause.because.join("; ")).unwrap_or_default();
+    let because = firing.event.cause.map(|cause| cause.because.join("; ")).unwrap_or_default();
     assert!(because.contains("could not write to stream FILL"), "{because}");
 }
 

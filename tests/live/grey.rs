@@ -167,7 +167,7 @@ async fn adding_jetstream_domain_does_not_duplicate_incidents() {
         cluster.stop(&name).await.unwrap();
         let is_about_it = |beat: &Heartbeat| beat.active.iter().any(|it| it.name == name);
         let beat = watch.expect_heartbeat("the stop", is_about_it).await;
-        incidents.extend(beat.active.into_iter().map(|it| it.incident.clone()));
+        incidents.extend(beat.active.into_iter().map(|it| it.incident));
         cluster.set_domain(&name, "hub");
         cluster.boot(&name).unwrap();
         watch.expect_status(Status::Ok).await;

@@ -174,7 +174,7 @@ async fn new_forwarder_does_not_announce_a_dead_server_as_back() {
     let _watcher = watcher(&cluster, "watcher", &cluster.url(&stays), &["--flap-window", "1s"]);
     watch.expect_heartbeat("a healthy group", |beat| beat.calm).await;
     cluster.kill(&lost).unwrap();
-    let first = watch.expect_peer(&lost, State::Firing).await.event.incident.clone();
+    let first = watch.expect_peer(&lost, State::Firing).await.event.incident;
     cluster.boot(&lost).unwrap();
     watch.expect_peer(&lost, State::Resolved).await;
     eventually(async || {

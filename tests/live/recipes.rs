@@ -57,7 +57,7 @@ async fn alerts_from_restricted_user_reach_app_account() {
     cluster.kill(&follower).unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
     assert!(
-        firing.event.evidence.clone().is_some_and(|evidence| !evidence.routes.is_empty()),
+        firing.event.evidence.as_ref().is_some_and(|evidence| !evidence.routes.is_empty()),
         "STATSZ may be asked"
     );
     assert_eq!(firing.summary.split(". ").next(), Some(format!("c1: {follower} crashed").as_str()));

@@ -190,7 +190,7 @@ async fn small_max_payload_shortens_or_drops_events() {
         if fits {
             let message = tokio::time::timeout(LONG, received.next()).await.expect("an event").unwrap();
             let event: Event = serde_json::from_slice(&message.payload).unwrap();
-            assert_eq!(event.peer.clone().and_then(|peer| peer.name), Some(follower.clone()));
+            assert_eq!(event.peer.as_ref().and_then(|peer| peer.name.as_ref()), Some(&follower));
             assert!(!event.left_out.is_empty());
         } else {
             let log = || sidecar.log();

@@ -34,8 +34,7 @@ async fn watcher_publishes_no_duplicates_after_being_frozen() {
     let sidecars = beside_each(&cluster);
     let first = active_watcher(&mut watch, 3).await;
     sidecars[&first].signal("STOP").unwrap();
-    let second =
-        watch.expect_heartbeat("another speaker", |beat| beat.speaker != first).await.speaker.clone();
+    let second = watch.expect_heartbeat("another speaker", |beat| beat.speaker != first).await.speaker;
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     watch.expect_peer(&follower, State::Firing).await;

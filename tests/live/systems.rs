@@ -51,8 +51,8 @@ async fn healthy_system_does_not_resolve_alerts_of_another() {
     let by = |name: &'static str| {
         move |beat: &metawatch::subscriber::Heartbeat| beat.monitor.name == name && beat.status == Status::Ok
     };
-    let ours = watch.expect_heartbeat("ours", by("here")).await.system.clone().expect("a system");
-    let theirs = watch.expect_heartbeat("theirs", by("there")).await.system.clone().expect("a system");
+    let ours = watch.expect_heartbeat("ours", by("here")).await.system.expect("a system");
+    let theirs = watch.expect_heartbeat("theirs", by("there")).await.system.expect("a system");
     assert_ne!(ours, theirs);
     wait("both are told", || printed("err").contains("receiving heartbeats from both")).await;
     let follower = here.follower("").await.unwrap();

@@ -148,7 +148,7 @@ async fn forwarder_fetches_missed_events() {
 
     let server = cluster.follower("").await.unwrap();
     cluster.kill(&server).unwrap();
-    let incident = watch.expect_peer(&server, State::Firing).await.event.incident.clone();
+    let incident = watch.expect_peer(&server, State::Firing).await.event.incident;
     let _late = Forwarder::start_in(&cluster, &["--webhook", &hooks[0]], &least);
     late.first(&incident, "firing").await;
     cluster.boot(&server).unwrap();

@@ -84,7 +84,7 @@ async fn start_on_broken_disk(set_broken: fn(&mut Disk, bool)) {
         watcher(&cluster, "watcher", &cluster.url(&stays), &["--state", &state, "--record", &recording]);
     watch.expect_heartbeat("a healthy group", |beat| beat.calm).await;
     cluster.kill(&lost).unwrap();
-    let incident = watch.expect_peer(&lost, State::Firing).await.event.incident.clone();
+    let incident = watch.expect_peer(&lost, State::Firing).await.event.incident;
     wait_for_text(|| fs::read_to_string(&state).unwrap_or_default(), &incident).await;
     watcher.kill().unwrap();
 

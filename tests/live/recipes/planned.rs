@@ -56,7 +56,7 @@ async fn planned_stop_pages_if_server_returns_without_jetstream() {
     let paged = watch.expect("a page", |event| event.severity == Severity::Critical).await.event;
     assert_eq!(paged.incident, planned.incident);
     assert_eq!(
-        paged.cause.clone().map(|cause| cause.kind),
+        paged.cause.as_ref().map(|cause| cause.kind),
         Some(CauseKind::JetstreamDisabled),
         "{}",
         paged.summary
