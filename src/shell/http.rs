@@ -8,7 +8,6 @@
 mod body;
 mod connections;
 mod routes;
-mod stream;
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -23,6 +22,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::sleep;
+use tokio_io_timeout::TimeoutWriter;
 
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::stamp::Stamp;
@@ -32,7 +32,6 @@ use crate::shell::clock::Clock;
 use body::StatusSnapshot;
 use connections::{Connections, IsLive};
 use routes::Site;
-use stream::WriteTimeoutStream;
 
 /// How long a client may take to send a request, or the next one on the same connection.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
@@ -174,7 +173,8 @@ async fn serve(listener: TcpListener, site: Arc<Site>) {
 
 /// Serves one connection until it ends.
 async fn connection(stream: TcpStream, peer: IpAddr, site: Arc<Site>, live: IsLive) {
-    let io = TokioIo::new(WriteTimeoutStream::new(stream, WRITE_TIME));
+    let mut stream = TimeoutWriter::new(stream);
+    stream.set_timeout(Some(WRITE_TIME));
     let service = service_fn(|request| {
         let response = site.response(&request, peer);
         live.fetch_or(matches!(response.body(), Either::Right(_)), Ordering::Relaxed);
@@ -185,7 +185,7 @@ async fn connection(stream: TcpStream, peer: IpAddr, site: Arc<Site>, live: IsLi
         .header_read_timeout(REQUEST_TIME)
         .max_headers(HEADERS_MAX)
         .max_buf_size(HEAD_BYTES_MAX)
-        .serve_connection(io, service)
+        .serve_connection(TokioIo::new(Box::pin(stream)), service)
         .await;
     if let Err(error) = served {
         tracing::debug!(%error, "a status page connection failed");
