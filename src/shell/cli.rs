@@ -4,7 +4,7 @@
 pub(crate) mod help;
 mod limits;
 pub(super) mod values;
-mod variables;
+pub(super) mod variables;
 
 pub(crate) use limits::LimitFlags;
 
@@ -32,19 +32,17 @@ pub(crate) struct OutputFlags {
         help_heading = "Output",
         conflicts_with = "quiet"
     )]
-    #[arg(hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
     /// Log only warnings and errors to stderr
     #[arg(global = true, long, short, env = "METAWATCH_QUIET", help_heading = "Output")]
-    #[arg(hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) quiet: bool,
     /// When to use colors; auto means on a terminal, unless NO_COLOR is set
     #[arg(global = true, long, env = "METAWATCH_COLOR", help_heading = "Output", value_name = "WHEN")]
-    #[arg(value_enum, default_value_t = ColorWhen::Auto, hide_env_values = true)]
+    #[arg(value_enum, default_value_t = ColorWhen::Auto)]
     pub(crate) color: ColorWhen,
     /// Format of the log on stderr
     #[arg(global = true, long, env = "METAWATCH_LOG_FORMAT", help_heading = "Output", value_name = "FORMAT")]
-    #[arg(value_enum, default_value_t = LineFormat::Text, hide_env_values = true)]
+    #[arg(value_enum, default_value_t = LineFormat::Text)]
     pub(crate) log_format: LineFormat,
 }
 
@@ -90,21 +88,21 @@ impl From<BasisWord> for Basis {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RuleFlags {
     /// Suspect a peer when the leader has not heard from it for this long, even if it still responds to metawatch
-    #[arg(long, env = "METAWATCH_LOST_CONTACT", hide_env_values = true, help_heading = "Verdict")]
+    #[arg(long, env = "METAWATCH_LOST_CONTACT", help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "10s", value_parser = values::lost_contact)]
     pub(crate) lost_contact: Duration,
     /// Report a peer as offline when the leader has not heard from it for this long, and it is not responding
     /// to metawatch either. The default is shorter, because two signals agree.
     /// If you set only --lost-contact, this takes the same value
-    #[arg(long, env = "METAWATCH_LOST_CONTACT_SILENT", hide_env_values = true, help_heading = "Verdict")]
+    #[arg(long, env = "METAWATCH_LOST_CONTACT_SILENT", help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "4s", value_parser = values::lost_contact)]
     pub(crate) lost_contact_silent: Duration,
     /// Which evidence is enough to report a peer as offline
-    #[arg(long, env = "METAWATCH_BASIS", hide_env_values = true, help_heading = "Verdict")]
+    #[arg(long, env = "METAWATCH_BASIS", help_heading = "Verdict")]
     #[arg(value_name = "BASIS", value_enum, default_value_t = BasisWord::Observed)]
     pub(crate) basis: BasisWord,
     /// Suggest removing a peer that has been offline for this long. metawatch never removes it
-    #[arg(long, env = "METAWATCH_GHOST_AFTER", hide_env_values = true, help_heading = "Verdict")]
+    #[arg(long, env = "METAWATCH_GHOST_AFTER", help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "24h", value_parser = values::positive)]
     pub(crate) ghost_after: Duration,
     /// Which checks, and how much is too much.
@@ -116,19 +114,19 @@ pub(crate) struct RuleFlags {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LifeFlags {
     /// Number of consecutive healthy polls that resolve an alert
-    #[arg(long, env = "METAWATCH_RESOLVE_AFTER", hide_env_values = true, help_heading = "Alerts")]
+    #[arg(long, env = "METAWATCH_RESOLVE_AFTER", help_heading = "Alerts")]
     #[arg(value_name = "POLLS", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) resolve_after: u32,
     /// Reopen the same incident if an alert fires again within this time
-    #[arg(long, env = "METAWATCH_FLAP_WINDOW", hide_env_values = true, help_heading = "Alerts")]
+    #[arg(long, env = "METAWATCH_FLAP_WINDOW", help_heading = "Alerts")]
     #[arg(value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
     pub(crate) flap_window: Duration,
     /// How often a firing alert is repeated
-    #[arg(long, env = "METAWATCH_REMIND", hide_env_values = true, help_heading = "Alerts")]
+    #[arg(long, env = "METAWATCH_REMIND", help_heading = "Alerts")]
     #[arg(value_name = "DURATION", default_value = "15m", value_parser = values::remind)]
     pub(crate) remind: Duration,
     /// Subject prefix for alerts and heartbeats
-    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true, help_heading = "Alerts")]
+    #[arg(long, env = "METAWATCH_PREFIX", help_heading = "Alerts")]
     #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     pub(crate) prefix: String,
 }
@@ -172,7 +170,7 @@ pub(crate) fn with_connection(mut command: clap::Command) -> clap::Command {
             .collect();
         command = command.mut_subcommand(name, |sub| sub.args(hidden));
     }
-    variables::without_unset(command)
+    command
 }
 
 /// The flags under a heading, such as `Connection`, that `-h` lists.

@@ -215,5 +215,5 @@ pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env:
 
 /// Returns the clap definition of all commands, for parsing, completions and documentation.
 fn command_line() -> clap::Command {
-    cli::with_short_help(cli::with_connection(CommandLine::command()))
+    cli::with_short_help(cli::variables::configure(cli::with_connection(CommandLine::command())))
 }

@@ -13,51 +13,51 @@ use crate::decide::check::CHECKS;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LimitFlags {
     /// Checks to evaluate: codes, `default` or `all`, comma separated; META_001 is always evaluated
-    #[arg(long, env = "METAWATCH_CHECKS", hide_env_values = true, help_heading = "Checks")]
+    #[arg(long, env = "METAWATCH_CHECKS", help_heading = "Checks")]
     #[arg(value_name = "CODES", value_delimiter = ',', default_value = "default", value_parser = chosen)]
     pub(crate) checks: Vec<Chosen>,
     /// META_003: warn above this many leader changes within --leader-window
-    #[arg(long, env = "METAWATCH_LEADER_CHANGES", hide_env_values = true, help_heading = "Checks")]
+    #[arg(long, env = "METAWATCH_LEADER_CHANGES", help_heading = "Checks")]
     #[arg(value_name = "N", default_value_t = Limits::default().leader_changes)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=50))]
     pub(crate) leader_changes: u64,
     /// META_003: window in which leader changes are counted
-    #[arg(long, env = "METAWATCH_LEADER_WINDOW", hide_env_values = true, help_heading = "Checks")]
+    #[arg(long, env = "METAWATCH_LEADER_WINDOW", help_heading = "Checks")]
     #[arg(value_name = "DURATION", default_value = "5m", value_parser = values::window)]
     pub(crate) leader_window: Duration,
     /// META_004: warn when a meta snapshot takes longer than this
-    #[arg(long, env = "METAWATCH_SNAPSHOT_WARNING", hide_env_values = true, help_heading = "Checks")]
+    #[arg(long, env = "METAWATCH_SNAPSHOT_WARNING", help_heading = "Checks")]
     #[arg(value_name = "DURATION", default_value = "5s", value_parser = values::positive)]
     pub(crate) snapshot_warning: Duration,
     /// META_004: critical when it takes longer than this
-    #[arg(long, env = "METAWATCH_SNAPSHOT_CRITICAL", hide_env_values = true, help_heading = "Checks")]
+    #[arg(long, env = "METAWATCH_SNAPSHOT_CRITICAL", help_heading = "Checks")]
     #[arg(value_name = "DURATION", default_value = "30s", value_parser = values::positive)]
     pub(crate) snapshot_critical: Duration,
     /// META_005: warn above this many stream and consumer replicas in a meta group
-    #[arg(long, env = "METAWATCH_MAX_ASSETS", hide_env_values = true, help_heading = "Checks")]
+    #[arg(long, env = "METAWATCH_MAX_ASSETS", help_heading = "Checks")]
     #[arg(value_name = "N", default_value_t = Limits::default().assets)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub(crate) max_assets: u64,
     /// META_008: warn above this many API requests waiting at the leader
-    #[arg(long, env = "METAWATCH_MAX_PENDING", hide_env_values = true, help_heading = "Checks")]
+    #[arg(long, env = "METAWATCH_MAX_PENDING", help_heading = "Checks")]
     #[arg(value_name = "N", default_value_t = Limits::default().pending)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub(crate) max_pending: u64,
     /// META_102: warn when a responding peer has lagged behind the leader for this long
-    #[arg(long, env = "METAWATCH_BEHIND", hide_env_values = true, help_heading = "Checks")]
+    #[arg(long, env = "METAWATCH_BEHIND", help_heading = "Checks")]
     #[arg(value_name = "DURATION", default_value = "2m", value_parser = values::window)]
     pub(crate) behind: Duration,
     /// SERVER_008: severity of a restart
-    #[arg(long, env = "METAWATCH_RESTARTS", hide_env_values = true, help_heading = "Checks")]
+    #[arg(long, env = "METAWATCH_RESTARTS", help_heading = "Checks")]
     #[arg(value_name = "SEVERITY", value_enum, default_value_t = SeverityWord::Warning)]
     pub(crate) restarts: SeverityWord,
     /// SERVER_017, SERVER_019: warn when this percentage of the storage is used
-    #[arg(long, env = "METAWATCH_STORAGE_WARNING", hide_env_values = true, help_heading = "Checks")]
+    #[arg(long, env = "METAWATCH_STORAGE_WARNING", help_heading = "Checks")]
     #[arg(value_name = "PERCENT", default_value_t = Limits::default().storage_warning)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100))]
     pub(crate) storage_warning: u64,
     /// SERVER_019: critical when this percentage is used
-    #[arg(long, env = "METAWATCH_STORAGE_CRITICAL", hide_env_values = true, help_heading = "Checks")]
+    #[arg(long, env = "METAWATCH_STORAGE_CRITICAL", help_heading = "Checks")]
     #[arg(value_name = "PERCENT", default_value_t = Limits::default().storage_critical)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100))]
     pub(crate) storage_critical: u64,

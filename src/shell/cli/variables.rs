@@ -1,4 +1,4 @@
-//! Gives flags precedence over conflicting environment variables.
+//! Reads the flags' environment variables, and gives a flag precedence over a conflicting variable.
 //!
 //! clap treats a flag and its variable alike, so `--verbose` would otherwise be an error whenever
 //! `METAWATCH_QUIET` is set.
@@ -10,18 +10,28 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, Id};
 
-/// Makes clap ignore environment variables that are empty, or that set a boolean flag to `0` or `false`.
-pub(super) fn without_unset(command: Command) -> Command {
-    without(command, &counts_as_unset)
+/// Applies the rules for all environment variables. The help never shows a value, which may be secret, and a switch
+/// accepts any word. A variable is ignored if it is empty, or if it sets a switch to `0` or `false`.
+pub(crate) fn configure(command: Command) -> Command {
+    let configure_arg = |arg: Arg| match arg.get_env() {
+        None => arg,
+        Some(_) if counts_as_unset(&arg) => arg.env(None::<&'static str>),
+        Some(_) if is_switch(&arg) => arg.hide_env_values(true).value_parser(FalseyValueParser::new()),
+        Some(_) => arg.hide_env_values(true),
+    };
+    command.mut_args(configure_arg).mut_subcommands(configure)
+}
+
+fn is_switch(arg: &Arg) -> bool {
+    matches!(arg.get_action(), ArgAction::SetTrue)
 }
 
 fn counts_as_unset(arg: &Arg) -> bool {
     let Some(value) = arg.get_env().and_then(std::env::var_os) else {
         return false;
     };
-    let is_switch = matches!(arg.get_action(), ArgAction::SetTrue);
     let switch = || FalseyValueParser::new().parse_ref(&Command::default(), Some(arg), &value);
-    value.is_empty() || (is_switch && switch().is_ok_and(|is_on| !is_on))
+    value.is_empty() || (is_switch(arg) && switch().is_ok_and(|is_on| !is_on))
 }
 
 /// Parses a command line. If a flag contradicts a variable, the variable is ignored.

@@ -33,21 +33,20 @@ use crate::shell::terminal::report::{self, Out};
 pub(crate) struct CheckArgs {
     /// Check this file (- is stdin) instead of querying the servers: a recording, an audit archive, /jsz, or the
     /// output of `nats server report jetstream` or `nats server request jetstream`
-    #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
+    #[arg(long, env = "METAWATCH_FROM", value_name = "FILE|-")]
     from: Option<PathBuf>,
     /// Output format [default: text on a terminal, else nagios]
-    #[arg(long, env = "METAWATCH_CHECK_FORMAT", hide_env_values = true, value_name = "FORMAT", value_enum)]
+    #[arg(long, env = "METAWATCH_CHECK_FORMAT", value_name = "FORMAT", value_enum)]
     format: Option<CheckFormat>,
     /// Write the result to this file instead of stdout, atomically
-    #[arg(long, env = "METAWATCH_OUTFILE", hide_env_values = true, value_name = "FILE")]
-    #[arg(hide_short_help = true)]
+    #[arg(long, env = "METAWATCH_OUTFILE", value_name = "FILE", hide_short_help = true)]
     outfile: Option<PathBuf>,
     #[command(flatten)]
     selection: SelectionFlags,
     #[command(flatten)]
     pub(crate) rules: RuleFlags,
     /// Stop after this time and report the result so far (no limit by default). For Nagios, use 9s
-    #[arg(long, env = "METAWATCH_DEADLINE", hide_env_values = true, value_name = "DURATION")]
+    #[arg(long, env = "METAWATCH_DEADLINE", value_name = "DURATION")]
     #[arg(value_parser = values::interval, conflicts_with = "from")]
     deadline: Option<Duration>,
     #[command(flatten)]

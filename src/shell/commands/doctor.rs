@@ -21,7 +21,7 @@ use crate::watcher::daemon::Mode;
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
     /// How to print the findings
-    #[arg(long, env = "METAWATCH_DOCTOR_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(long, env = "METAWATCH_DOCTOR_FORMAT", value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = DoctorFormat::Text)]
     format: DoctorFormat,
     #[command(flatten)]

@@ -20,72 +20,60 @@ use crate::shell::terminal::report::{self, Out};
 #[derive(Debug, Args)]
 pub(crate) struct ForwardArgs {
     /// Send to this Alertmanager; repeat it for every member of an Alertmanager cluster
-    #[arg(long = "alertmanager", env = "METAWATCH_ALERTMANAGER", hide_env_values = true, value_name = "URL")]
+    #[arg(long = "alertmanager", env = "METAWATCH_ALERTMANAGER", value_name = "URL")]
     alertmanagers: Vec<Secret>,
     /// Send to this webhook; env://NAME and file://PATH keep its address secret; may be repeated
-    #[arg(long = "webhook", env = "METAWATCH_WEBHOOK", hide_env_values = true, value_name = "URL")]
+    #[arg(long = "webhook", env = "METAWATCH_WEBHOOK", value_name = "URL")]
     webhooks: Vec<Secret>,
     /// Send this header to webhooks, as in 'Authorization: Bearer env://NAME'; file://PATH is read for every request
-    #[arg(
-        long = "webhook-header",
-        env = "METAWATCH_WEBHOOK_HEADER",
-        hide_env_values = true,
-        value_name = "HEADER"
-    )]
+    #[arg(long = "webhook-header", env = "METAWATCH_WEBHOOK_HEADER", value_name = "HEADER")]
     webhook_headers: Vec<Secret>,
     /// Send this header to Alertmanagers, in the same format
-    #[arg(long = "alertmanager-header", env = "METAWATCH_ALERTMANAGER_HEADER", hide_env_values = true)]
+    #[arg(long = "alertmanager-header", env = "METAWATCH_ALERTMANAGER_HEADER")]
     #[arg(value_name = "HEADER", hide_short_help = true)]
     alertmanager_headers: Vec<Secret>,
     /// Additional CA certificates to trust for receivers, PEM
-    #[arg(long, env = "METAWATCH_RECEIVER_TLSCA", hide_env_values = true, value_name = "FILE")]
-    #[arg(hide_short_help = true)]
+    #[arg(long, env = "METAWATCH_RECEIVER_TLSCA", value_name = "FILE", hide_short_help = true)]
     receiver_tlsca: Option<PathBuf>,
     /// Forward only firing alerts and their resolutions, not suspected ones
-    #[arg(long, env = "METAWATCH_ONLY_FIRING", hide_env_values = true)]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new(), hide_short_help = true)]
+    #[arg(long, env = "METAWATCH_ONLY_FIRING", hide_short_help = true)]
     only_firing: bool,
     /// How long alerts stay open after the watchers' heartbeats stop. They are then resolved as "not confirmed",
     /// and only MetawatchQuiet stays open
-    #[arg(long, env = "METAWATCH_KEEP", hide_env_values = true, value_name = "DURATION")]
+    #[arg(long, env = "METAWATCH_KEEP", value_name = "DURATION")]
     #[arg(default_value = "1h", value_parser = values::positive, hide_short_help = true)]
     keep: Duration,
     /// File that keeps undelivered events and open alerts across restarts; `none` keeps them in memory only
     /// [default: a file under $STATE_DIRECTORY, else $XDG_STATE_HOME, else ~/.local/state]
-    #[arg(long, env = "METAWATCH_FORWARD_STATE", hide_env_values = true, value_name = "FILE|none")]
-    #[arg(hide_short_help = true)]
+    #[arg(long, env = "METAWATCH_FORWARD_STATE", value_name = "FILE|none", hide_short_help = true)]
     state: Option<PathBuf>,
     /// Send a critical test alert (which pages people) to every receiver, call --ping-url, print the results, and exit
     #[arg(long)]
     pub(super) test: bool,
     /// Subject prefix for alerts and heartbeats
-    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
+    #[arg(long, env = "METAWATCH_PREFIX")]
     #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     #[arg(hide_short_help = true)]
     prefix: String,
     /// Send to this Slack incoming webhook; env://NAME and file://PATH keep the URL secret; may be repeated
-    #[arg(long, env = "METAWATCH_SLACK", hide_env_values = true, value_name = "URL")]
+    #[arg(long, env = "METAWATCH_SLACK", value_name = "URL")]
     slack: Vec<Secret>,
     /// Send critical alerts to the PagerDuty integration with this key, env://NAME or file://PATH; may be repeated
-    #[arg(long, env = "METAWATCH_PAGERDUTY", hide_env_values = true, value_name = "KEY")]
+    #[arg(long, env = "METAWATCH_PAGERDUTY", value_name = "KEY")]
     pagerduty: Vec<Secret>,
     /// Events API URL for another PagerDuty region, such as the one on events.eu.pagerduty.com
-    #[arg(long, env = "METAWATCH_PAGERDUTY_URL", hide_env_values = true, value_name = "URL")]
-    #[arg(hide_short_help = true)]
+    #[arg(long, env = "METAWATCH_PAGERDUTY_URL", value_name = "URL", hide_short_help = true)]
     pagerduty_url: Option<Secret>,
     /// Jinja template for the body: one for all webhooks, or one for each in the same order
-    #[arg(long, env = "METAWATCH_WEBHOOK_TEMPLATE", hide_env_values = true, value_name = "FILE|none")]
-    #[arg(hide_short_help = true)]
+    #[arg(long, env = "METAWATCH_WEBHOOK_TEMPLATE", value_name = "FILE|none", hide_short_help = true)]
     webhook_template: Vec<PathBuf>,
     /// Send only critical alerts and their resolutions to webhooks and Slack, as for PagerDuty. Alertmanager still
     /// gets every alert
-    #[arg(long, env = "METAWATCH_ONLY_CRITICAL", hide_env_values = true)]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "METAWATCH_ONLY_CRITICAL")]
     only_critical: bool,
     /// Ping this dead man's switch every minute. Pings pause while critical alerts cannot be delivered.
     /// env://NAME and file://PATH keep the URL secret
-    #[arg(long, env = "METAWATCH_PING_URL", hide_env_values = true, value_name = "URL")]
-    #[arg(hide_short_help = true)]
+    #[arg(long, env = "METAWATCH_PING_URL", value_name = "URL", hide_short_help = true)]
     ping_url: Option<Secret>,
 }
 

@@ -47,14 +47,14 @@ This needs a running watcher, which keeps up to 1,000 incidents for 30 days.";
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {
     /// Hide incidents that were resolved before this: a duration such as 24h, or an RFC 3339 time
-    #[arg(long, env = "METAWATCH_SINCE", hide_env_values = true, value_name = "WHEN", value_parser = since)]
+    #[arg(long, env = "METAWATCH_SINCE", value_name = "WHEN", value_parser = since)]
     since: Option<String>,
     /// Output format: text or json
-    #[arg(long, env = "METAWATCH_HISTORY_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(long, env = "METAWATCH_HISTORY_FORMAT", value_name = "FORMAT")]
     #[arg(value_enum, default_value = "text", hide_possible_values = true)]
     format: LineFormat,
     /// Subject prefix of the watchers (their --prefix)
-    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
+    #[arg(long, env = "METAWATCH_PREFIX")]
     #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     #[arg(hide_short_help = true)]
     prefix: String,

@@ -48,7 +48,7 @@ pub(crate) struct ImpactArgs {
     #[arg(long, value_name = "DOMAIN")]
     group: Vec<String>,
     /// Subject prefix of the watchers (their --prefix)
-    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
+    #[arg(long, env = "METAWATCH_PREFIX")]
     #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     #[arg(hide_short_help = true)]
     prefix: String,

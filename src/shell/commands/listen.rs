@@ -18,30 +18,28 @@ use crate::shell::terminal::report::{self, Out};
 #[derive(Debug, Args)]
 pub(crate) struct ListenArgs {
     /// How to print events
-    #[arg(long, env = "METAWATCH_LISTEN_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(long, env = "METAWATCH_LISTEN_FORMAT", value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = LineFormat::Text)]
     format: LineFormat,
     /// Print heartbeats as well
-    #[arg(long, env = "METAWATCH_HEARTBEATS", hide_env_values = true)]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "METAWATCH_HEARTBEATS")]
     heartbeats: bool,
     /// Stop after this many alerts
-    #[arg(long, env = "METAWATCH_COUNT", hide_env_values = true, value_name = "N")]
+    #[arg(long, env = "METAWATCH_COUNT", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..), hide_short_help = true)]
     count: Option<u64>,
     /// Stop after one alert: the same as --count 1
-    #[arg(long, env = "METAWATCH_ONCE", hide_env_values = true, conflicts_with = "count")]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "METAWATCH_ONCE", conflicts_with = "count")]
     once: bool,
     /// Print and count only alerts with this state
-    #[arg(long, env = "METAWATCH_LISTEN_STATE", hide_env_values = true, value_name = "STATE", value_enum)]
+    #[arg(long, env = "METAWATCH_LISTEN_STATE", value_name = "STATE", value_enum)]
     state: Option<StateWord>,
     /// Stop after this time; the exit code is 1 if no alert arrived, or fewer than --count
-    #[arg(long = "for", env = "METAWATCH_LISTEN_FOR", hide_env_values = true, value_name = "DURATION")]
+    #[arg(long = "for", env = "METAWATCH_LISTEN_FOR", value_name = "DURATION")]
     #[arg(value_parser = values::positive)]
     within: Option<Duration>,
     /// Subject prefix for alerts and heartbeats
-    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
+    #[arg(long, env = "METAWATCH_PREFIX")]
     #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     #[arg(hide_short_help = true)]
     prefix: String,

@@ -26,11 +26,10 @@ use crate::shell::terminal::report;
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct AssetFlags {
     /// Do not check which streams and consumers are affected or still catching up
-    #[arg(long, env = "METAWATCH_NO_IMPACT", hide_env_values = true, help_heading = "Impact")]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "METAWATCH_NO_IMPACT", help_heading = "Impact")]
     no_impact: bool,
     /// The --prefix of a running watcher, which this command also queries [default: metawatch]
-    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true, help_heading = "Impact")]
+    #[arg(long, env = "METAWATCH_PREFIX", help_heading = "Impact")]
     #[arg(value_name = "SUBJECT", value_parser = values::prefix)]
     prefix: Option<String>,
 }

@@ -87,7 +87,7 @@ pub(crate) struct StopArgs {
     #[arg(long, value_name = "DOMAIN", hide_short_help = true)]
     group: Option<String>,
     /// The --prefix of a running watcher, whose alerts are taken into account
-    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
+    #[arg(long, env = "METAWATCH_PREFIX")]
     #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     #[arg(hide_short_help = true)]
     prefix: String,

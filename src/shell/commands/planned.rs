@@ -10,8 +10,7 @@ use crate::shell::cli::values;
 pub(crate) struct PlannedFlags {
     /// Wait this long before a clean shutdown becomes critical, unless a second peer fails or the quorum is
     /// lost; at most 1d [default: 0s]
-    #[arg(long, env = "METAWATCH_PLANNED_GRACE", hide_env_values = true, value_name = "DURATION")]
-    #[arg(help_heading = "Alerts")]
+    #[arg(long, env = "METAWATCH_PLANNED_GRACE", value_name = "DURATION", help_heading = "Alerts")]
     #[arg(value_parser = |text: &str| values::between(text, Duration::ZERO, Duration::from_secs(86_400)))]
     planned_grace: Option<Duration>,
 }

@@ -24,11 +24,11 @@ pub(crate) struct ReplayArgs {
     #[arg(value_name = "FILE|-")]
     file: PathBuf,
     /// How to print events
-    #[arg(long, env = "METAWATCH_REPLAY_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(long, env = "METAWATCH_REPLAY_FORMAT", value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = LineFormat::Json)]
     format: LineFormat,
     /// Poll interval [default: from the recording, else the median of its first polls]
-    #[arg(long, env = "METAWATCH_REPLAY_INTERVAL", hide_env_values = true, value_name = "DURATION")]
+    #[arg(long, env = "METAWATCH_REPLAY_INTERVAL", value_name = "DURATION")]
     #[arg(value_parser = values::interval, hide_short_help = true)]
     interval: Option<Duration>,
     #[command(flatten)]

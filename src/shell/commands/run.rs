@@ -34,30 +34,28 @@ use delivery::DeliveryFlags;
 #[derive(Debug, Args)]
 pub(crate) struct RunArgs {
     /// Poll interval; metawatch polls more often while it suspects a fault
-    #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
+    #[arg(long, env = "METAWATCH_INTERVAL", value_name = "DURATION")]
     #[arg(default_value = "2s", value_parser = values::interval)]
     interval: Duration,
     /// File that keeps open incidents across restarts; `none` keeps them in memory only [default: a file
     /// under $STATE_DIRECTORY, else $XDG_STATE_HOME, else ~/.local/state]
-    #[arg(long, env = "METAWATCH_STATE", hide_env_values = true, value_name = "FILE|none")]
+    #[arg(long, env = "METAWATCH_STATE", value_name = "FILE|none")]
     state: Option<PathBuf>,
     /// Name of the NATS system, shown in alerts. Use the same name for all its watchers
     /// [default: a generated ID that the watchers share]
-    #[arg(long, env = "METAWATCH_SYSTEM", hide_env_values = true, value_name = "NAME")]
-    #[arg(value_parser = SystemId::parse)]
+    #[arg(long, env = "METAWATCH_SYSTEM", value_name = "NAME", value_parser = SystemId::parse)]
     system: Option<SystemId>,
     /// Append every poll to this file, as a recording for `metawatch replay`
-    #[arg(long, env = "METAWATCH_RECORD", hide_env_values = true, value_name = "FILE")]
-    #[arg(hide_short_help = true)]
+    #[arg(long, env = "METAWATCH_RECORD", value_name = "FILE", hide_short_help = true)]
     record: Option<PathBuf>,
     /// Serve a status page, /metrics, /healthz and /readyz on this port of localhost. To serve the metrics and
     /// probes to other hosts, add an address, such as 0.0.0.0:7778
-    #[arg(long, env = "METAWATCH_LISTEN", hide_env_values = true, value_name = "[ADDRESS:]PORT")]
+    #[arg(long, env = "METAWATCH_LISTEN", value_name = "[ADDRESS:]PORT")]
     #[arg(help_heading = "Status page", value_parser = access::listen_address)]
     listen: Option<SocketAddr>,
     /// Serve the status page, with the stream names of all accounts, to every host that can reach the --listen
     /// address, and let browsers open it under this host name or an IP address. Not needed for Prometheus
-    #[arg(long, env = "METAWATCH_LISTEN_HOST", hide_env_values = true, value_name = "NAME")]
+    #[arg(long, env = "METAWATCH_LISTEN_HOST", value_name = "NAME")]
     #[arg(help_heading = "Status page", value_delimiter = ',', requires = "listen")]
     #[arg(value_parser = access::host_name)]
     listen_host: Vec<String>,
@@ -70,23 +68,22 @@ pub(crate) struct RunArgs {
     /// Refresh the inventory of streams and consumers at least this often. With `off`, alerts do not say which
     /// streams are affected, and nobody is paged for a stream's write errors, for deleted orphans, or for a
     /// total loss that an application hides by creating a stream [default: 5m]
-    #[arg(long, env = "METAWATCH_INVENTORY", hide_env_values = true, help_heading = "Alerts")]
+    #[arg(long, env = "METAWATCH_INVENTORY", help_heading = "Alerts")]
     #[arg(value_name = "DURATION|off", value_parser = inventory_options)]
     inventory: Option<InventoryOptions>,
     /// Count affected streams and consumers, but leave their names out of alerts and views
-    #[arg(long, env = "METAWATCH_NO_ASSET_NAMES", hide_env_values = true, help_heading = "Alerts")]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "METAWATCH_NO_ASSET_NAMES", help_heading = "Alerts")]
     no_asset_names: bool,
     /// Forget these meta groups and resolve their alerts, because they are gone for good. Use the names from
     /// their alerts, comma separated. A group that responds is still monitored
-    #[arg(long, env = "METAWATCH_RETIRED", hide_env_values = true, help_heading = "Alerts")]
+    #[arg(long, env = "METAWATCH_RETIRED", help_heading = "Alerts")]
     #[arg(value_name = "GROUP", value_delimiter = ',')]
     retired: Vec<String>,
     #[command(flatten)]
     planned: PlannedFlags,
     /// Disk space limit for --record, such as 500MB. At half of this size, FILE is rotated to FILE.1
     #[arg(long, value_name = "SIZE", value_parser = record::size, requires = "record")]
-    #[arg(env = "METAWATCH_RECORD_MAX_SIZE", hide_env_values = true, hide_short_help = true)]
+    #[arg(env = "METAWATCH_RECORD_MAX_SIZE", hide_short_help = true)]
     record_max_size: Option<u64>,
 }
 

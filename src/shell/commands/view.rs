@@ -31,23 +31,21 @@ use crate::shell::terminal::watch::{self, Observer};
 pub(crate) struct ViewArgs {
     /// Show this file (- is stdin) instead of querying the servers: a recording, an audit archive, /jsz, or the
     /// output of `nats server report jetstream` or `nats server request jetstream`
-    #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
+    #[arg(long, env = "METAWATCH_FROM", value_name = "FILE|-")]
     from: Option<PathBuf>,
     /// Show the result of the first poll immediately, even if it is not final
-    #[arg(long, env = "METAWATCH_ONCE", hide_env_values = true)]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new(), hide_short_help = true)]
+    #[arg(long, env = "METAWATCH_ONCE", hide_short_help = true)]
     once: bool,
     /// Keep polling, and redraw the screen after each poll. If stdout is not a terminal, print a line for each
     /// change
-    #[arg(long, short, env = "METAWATCH_WATCH", hide_env_values = true, conflicts_with_all = ["from", "once"])]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, short, env = "METAWATCH_WATCH", conflicts_with_all = ["from", "once"])]
     watch: bool,
     /// Poll interval for --watch; metawatch polls more often while it suspects a fault
-    #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
+    #[arg(long, env = "METAWATCH_INTERVAL", value_name = "DURATION")]
     #[arg(default_value = "2s", value_parser = values::interval, hide_short_help = true)]
     interval: Duration,
     /// How to print the view
-    #[arg(long, env = "METAWATCH_VIEW_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(long, env = "METAWATCH_VIEW_FORMAT", value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = ViewFormat::Table)]
     format: ViewFormat,
     #[command(flatten)]

@@ -21,54 +21,51 @@ enum ModeWord {
 #[derive(Clone, Debug, Args)]
 pub(super) struct DeliveryFlags {
     /// When an alert counts as delivered
-    #[arg(long, env = "METAWATCH_PUBLISH_MODE", hide_env_values = true, help_heading = HEADING)]
+    #[arg(long, env = "METAWATCH_PUBLISH_MODE", help_heading = HEADING)]
     #[arg(value_name = "MODE", value_enum, default_value_t = ModeWord::Core)]
     publish_mode: ModeWord,
     /// Publish alerts with this nats CLI context (a name or a path), in its account
-    #[arg(long, env = "METAWATCH_ALERT_CONTEXT", hide_env_values = true, help_heading = HEADING, value_name = "NAME")]
+    #[arg(long, env = "METAWATCH_ALERT_CONTEXT", help_heading = HEADING, value_name = "NAME")]
     alert_context: Option<String>,
     /// Publish through these servers [default: the monitored servers]
-    #[arg(long, env = "METAWATCH_ALERT_SERVER", hide_env_values = true, help_heading = HEADING, value_name = "URLS")]
+    #[arg(long, env = "METAWATCH_ALERT_SERVER", help_heading = HEADING, value_name = "URLS")]
     #[arg(value_parser = parse_server_flag)]
     alert_server: Option<Secret>,
     /// Publish as this user
-    #[arg(long, env = "METAWATCH_ALERT_USER", hide_env_values = true, help_heading = HEADING, value_name = "NAME")]
+    #[arg(long, env = "METAWATCH_ALERT_USER", help_heading = HEADING, value_name = "NAME")]
     alert_user: Option<Secret>,
     /// Password of that user, or where to find it, as with --password
-    #[arg(long, env = "METAWATCH_ALERT_PASSWORD", hide_env_values = true, help_heading = HEADING)]
-    #[arg(value_name = "PASSWORD")]
+    #[arg(long, env = "METAWATCH_ALERT_PASSWORD", help_heading = HEADING, value_name = "PASSWORD")]
     alert_password: Option<Secret>,
     /// Token for publishing, or where to find it, as with --password
-    #[arg(long, env = "METAWATCH_ALERT_TOKEN", hide_env_values = true, help_heading = HEADING, value_name = "TOKEN")]
+    #[arg(long, env = "METAWATCH_ALERT_TOKEN", help_heading = HEADING, value_name = "TOKEN")]
     alert_token: Option<Secret>,
     /// Publish with this credentials file
-    #[arg(long, env = "METAWATCH_ALERT_CREDS", hide_env_values = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, env = "METAWATCH_ALERT_CREDS", help_heading = HEADING, value_name = "FILE")]
     alert_creds: Option<Secret>,
     /// Publish with the NKey seed in this file
-    #[arg(long, env = "METAWATCH_ALERT_NKEY", hide_env_values = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, env = "METAWATCH_ALERT_NKEY", help_heading = HEADING, value_name = "FILE")]
     alert_nkey: Option<Secret>,
     /// User JWT for publishing, or where to find it, as with --password
-    #[arg(long, env = "METAWATCH_ALERT_JWT", hide_env_values = true, help_heading = HEADING, value_name = "JWT")]
+    #[arg(long, env = "METAWATCH_ALERT_JWT", help_heading = HEADING, value_name = "JWT")]
     alert_jwt: Option<Secret>,
     /// Seed for --alert-jwt, or where to find it
-    #[arg(long, env = "METAWATCH_ALERT_SEED", hide_env_values = true, help_heading = HEADING, value_name = "SEED")]
+    #[arg(long, env = "METAWATCH_ALERT_SEED", help_heading = HEADING, value_name = "SEED")]
     alert_seed: Option<Secret>,
     /// Client certificate for publishing, PEM; needs --alert-tlskey
-    #[arg(long, env = "METAWATCH_ALERT_TLSCERT", hide_env_values = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, env = "METAWATCH_ALERT_TLSCERT", help_heading = HEADING, value_name = "FILE")]
     alert_tlscert: Option<String>,
     /// Private key of that certificate, PEM
-    #[arg(long, env = "METAWATCH_ALERT_TLSKEY", hide_env_values = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, env = "METAWATCH_ALERT_TLSKEY", help_heading = HEADING, value_name = "FILE")]
     alert_tlskey: Option<String>,
     /// CA certificates to trust when publishing, PEM
-    #[arg(long, env = "METAWATCH_ALERT_TLSCA", hide_env_values = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(long, env = "METAWATCH_ALERT_TLSCA", help_heading = HEADING, value_name = "FILE")]
     alert_tlsca: Option<String>,
     /// Perform the TLS handshake before the server sends INFO, when publishing
-    #[arg(long, env = "METAWATCH_ALERT_TLSFIRST", hide_env_values = true, help_heading = HEADING)]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "METAWATCH_ALERT_TLSFIRST", help_heading = HEADING)]
     alert_tlsfirst: bool,
     /// Inbox prefix for acknowledgements [default: _INBOX]
-    #[arg(long, env = "METAWATCH_ALERT_INBOX_PREFIX", hide_env_values = true, help_heading = HEADING)]
-    #[arg(value_name = "PREFIX")]
+    #[arg(long, env = "METAWATCH_ALERT_INBOX_PREFIX", help_heading = HEADING, value_name = "PREFIX")]
     alert_inbox_prefix: Option<String>,
 }
 
