@@ -11,6 +11,7 @@ pub(crate) use limits::LimitFlags;
 use std::ffi::OsString;
 use std::time::Duration;
 
+use clap::builder::PossibleValue;
 use clap::{Args, FromArgMatches, ValueEnum};
 
 use crate::base::duration::parse_duration;
@@ -66,21 +67,19 @@ pub(crate) enum ColorWhen {
     Never,
 }
 
-/// Which evidence may call a peer offline.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum BasisWord {
-    /// The meta leader marks the peer offline, two independent signals agree, or the peer is stuck.
-    Observed,
-    /// The meta leader marks the peer offline. Any other evidence is only a warning.
-    Reported,
-}
+impl ValueEnum for Basis {
+    fn value_variants<'a>() -> &'a [Self] {
+        &[Self::Observed, Self::Reported]
+    }
 
-impl From<BasisWord> for Basis {
-    fn from(word: BasisWord) -> Self {
-        match word {
-            BasisWord::Observed => Self::Observed,
-            BasisWord::Reported => Self::Reported,
-        }
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(match self {
+            Self::Observed => PossibleValue::new("observed").help(
+                "The meta leader marks the peer offline, two independent signals agree, or the peer is stuck",
+            ),
+            Self::Reported => PossibleValue::new("reported")
+                .help("The meta leader marks the peer offline. Any other evidence is only a warning"),
+        })
     }
 }
 
@@ -99,8 +98,8 @@ pub(crate) struct RuleFlags {
     pub(crate) lost_contact_silent: Duration,
     /// Which evidence is enough to report a peer as offline
     #[arg(long, env = "METAWATCH_BASIS", help_heading = "Verdict")]
-    #[arg(value_name = "BASIS", value_enum, default_value_t = BasisWord::Observed)]
-    pub(crate) basis: BasisWord,
+    #[arg(value_name = "BASIS", value_enum, default_value_t = Basis::Observed)]
+    pub(crate) basis: Basis,
     /// Suggest removing a peer that has been offline for this long. metawatch never removes it
     #[arg(long, env = "METAWATCH_GHOST_AFTER", help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "24h", value_parser = values::positive)]

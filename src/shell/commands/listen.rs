@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use tokio::sync::Notify;
 
@@ -33,7 +34,7 @@ pub(crate) struct ListenArgs {
     once: bool,
     /// Print and count only alerts with this state
     #[arg(long, env = "METAWATCH_LISTEN_STATE", value_name = "STATE", value_enum)]
-    state: Option<StateWord>,
+    state: Option<State>,
     /// Stop after this time; the exit code is 1 if no alert arrived, or fewer than --count
     #[arg(long = "for", env = "METAWATCH_LISTEN_FOR", value_name = "DURATION")]
     #[arg(value_parser = values::positive)]
@@ -45,24 +46,18 @@ pub(crate) struct ListenArgs {
     prefix: String,
 }
 
-/// Where an alert stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum StateWord {
-    /// There is evidence of a fault, but it is not confirmed yet.
-    Suspected,
-    /// The fault is confirmed.
-    Firing,
-    /// The fault is over.
-    Resolved,
-}
+impl ValueEnum for State {
+    fn value_variants<'a>() -> &'a [Self] {
+        &[Self::Suspected, Self::Firing, Self::Resolved]
+    }
 
-impl From<StateWord> for State {
-    fn from(word: StateWord) -> Self {
-        match word {
-            StateWord::Suspected => Self::Suspected,
-            StateWord::Firing => Self::Firing,
-            StateWord::Resolved => Self::Resolved,
-        }
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(match self {
+            Self::Suspected => PossibleValue::new("suspected")
+                .help("There is evidence of a fault, but it is not confirmed yet"),
+            Self::Firing => PossibleValue::new("firing").help("The fault is confirmed"),
+            Self::Resolved => PossibleValue::new("resolved").help("The fault is over"),
+        })
     }
 }
 
@@ -95,7 +90,7 @@ pub(super) fn run(
         }
     };
     let count = if args.once { Some(1) } else { args.count };
-    let options = ListenOptions { count, state: args.state.map(Into::into), within: args.within };
+    let options = ListenOptions { count, state: args.state, within: args.within };
     let end = block_on(listen::listen(config, &args.prefix, options, shutdown, &mut on_event))?;
     if let Some(failure) = write_error {
         return Err(failure);

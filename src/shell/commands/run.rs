@@ -136,7 +136,7 @@ impl RunArgs {
             system: self.system.clone(),
             state,
             alerts: self.delivery.connection().map(|given| connection.for_alerts(&given, env)).transpose()?,
-            mode: self.delivery.mode(),
+            mode: self.delivery.publish_mode,
             record: self.record.clone(),
             rotation: Rotation { max_bytes: self.record_max_size, ..Rotation::default() },
             page: self.listen.map(|listen| HttpOptions { listen, hosts: self.listen_host.clone() }),

@@ -23,7 +23,7 @@ pub(super) fn rules(flags: &RuleFlags) -> Rules {
     Rules {
         lost_contact: flags.lost_contact,
         lost_contact_silent: flags.lost_contact_silent,
-        basis: flags.basis.into(),
+        basis: flags.basis,
         ghost_after: flags.ghost_after,
         checks: flags.limits.checks(),
         limits: flags.limits.limits(),

@@ -1,5 +1,6 @@
 //! The flags for where alerts are published, and when they count as delivered.
 
+use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 
 use crate::shell::nats::config::{ConnectFlags, Secret, parse_server_flag};
@@ -7,13 +8,20 @@ use crate::watcher::daemon::Mode;
 
 const HEADING: &str = "Where alerts go";
 
-/// When an alert counts as delivered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum ModeWord {
-    /// When the server has received it. Only clients that are subscribed at that moment get it.
-    Core,
-    /// When a JetStream stream has acknowledged it; until then it is sent again.
-    Jetstream,
+impl ValueEnum for Mode {
+    fn value_variants<'a>() -> &'a [Self] {
+        &[Self::Core, Self::JetStream]
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(match self {
+            Self::Core => PossibleValue::new("core").help(
+                "When the server has received it. Only clients that are subscribed at that moment get it",
+            ),
+            Self::JetStream => PossibleValue::new("jetstream")
+                .help("When a JetStream stream has acknowledged it; until then it is sent again"),
+        })
+    }
 }
 
 /// How and where alerts and heartbeats are published. Without a flag for the connection they go over the one
@@ -22,8 +30,8 @@ enum ModeWord {
 pub(super) struct DeliveryFlags {
     /// When an alert counts as delivered
     #[arg(long, env = "METAWATCH_PUBLISH_MODE", help_heading = HEADING)]
-    #[arg(value_name = "MODE", value_enum, default_value_t = ModeWord::Core)]
-    publish_mode: ModeWord,
+    #[arg(value_name = "MODE", value_enum, default_value_t = Mode::Core)]
+    pub(super) publish_mode: Mode,
     /// Publish alerts with this nats CLI context (a name or a path), in its account
     #[arg(long, env = "METAWATCH_ALERT_CONTEXT", help_heading = HEADING, value_name = "NAME")]
     alert_context: Option<String>,
@@ -93,13 +101,5 @@ impl DeliveryFlags {
             ..ConnectFlags::default()
         };
         flags.is_any().then_some(flags)
-    }
-
-    /// Returns the publish mode, which determines when an alert counts as delivered.
-    pub(super) fn mode(&self) -> Mode {
-        match self.publish_mode {
-            ModeWord::Core => Mode::Core,
-            ModeWord::Jetstream => Mode::JetStream,
-        }
     }
 }
