@@ -36,6 +36,7 @@ use crate::base::failure::Failure;
 use crate::message::Event;
 use crate::present::report::json;
 use crate::shell::cli::{self, OutputFlags, Refused, RuleFlags, VERSION, help};
+use crate::shell::forward::ForwardArgs;
 use crate::shell::log_queue;
 use crate::shell::nats::config::{ConnectFlags, Env};
 use crate::shell::service_manager::StatusLine;
@@ -84,7 +85,7 @@ pub(crate) enum Action {
     Listen(listen::ListenArgs),
     /// Send alerts to Alertmanager, PagerDuty, Slack or webhooks
     #[command(display_order = 8, after_help = help::FORWARD, after_long_help = help::FORWARD_LONG)]
-    Forward(Box<forward::ForwardArgs>),
+    Forward(Box<ForwardArgs>),
     /// List the streams and consumers that are unavailable or degraded
     #[command(display_order = 5, after_help = impact::HELP)]
     Impact(impact::ImpactArgs),

@@ -1,6 +1,7 @@
 //! The I/O of `metawatch forward`: subscribes to alerts and heartbeats, and sends each HTTP post in its own
 //! task. [`crate::forward`] decides what to post.
 
+mod args;
 mod format;
 mod ping;
 mod receiver;
@@ -8,8 +9,7 @@ mod saver;
 mod setup;
 mod subscriptions;
 
-use std::future::Future;
-use std::path::PathBuf;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,10 +27,11 @@ use crate::forward::{ConnectionStatus, Forward, ForwardRules, ReceiverKind};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::log;
 use crate::shell::files::state_file::StateLocation;
-use crate::shell::nats::config::{ConnectConfig, Env, Secret};
+use crate::shell::nats::config::{ConnectConfig, Env};
 use crate::shell::nats::connect::{FailoverHandle, Retry, connect_subscriber};
 use crate::shell::nats::listen::wait_until;
 use crate::shell::service_manager::StatusLine;
+pub(crate) use args::ForwardArgs;
 use ping::{PingService, Pinger};
 use receiver::{HttpReceiver, PostResult};
 use saver::Saver;
@@ -42,55 +43,23 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a shutdown waits for the state file to be written.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Where alerts are posted to, and how.
-#[derive(Clone, Debug)]
-pub(crate) struct ForwardConfig {
-    /// The subject prefix under which the watchers publish alerts and heartbeats.
-    pub(crate) prefix: String,
-    /// Which alerts are forwarded.
-    pub(crate) rules: ForwardRules,
-    /// Alertmanager URLs, or references to them such as `env://NAME`.
-    pub(crate) alertmanagers: Vec<Secret>,
-    /// Webhook URLs, or references to them such as `env://NAME`.
-    pub(crate) webhooks: Vec<Secret>,
-    /// Headers for Alertmanagers, as `Name: value`.
-    pub(crate) alertmanager_headers: Vec<Secret>,
-    /// Headers for webhooks.
-    pub(crate) webhook_headers: Vec<Secret>,
-    /// A file with CA certificates to trust in addition to the public ones.
-    pub(crate) tls_ca: Option<PathBuf>,
-    /// Where undelivered alerts are saved; `None` for the default place.
-    pub(crate) state: Option<StateLocation>,
-    /// Slack incoming webhook URLs, or references to them such as `env://NAME`.
-    pub(crate) slack: Vec<Secret>,
-    /// PagerDuty routing keys, or references to them such as `env://NAME`.
-    pub(crate) pagerduty: Vec<Secret>,
-    pub(crate) pagerduty_url: Option<Secret>,
-    /// Body templates: either one for all webhooks, or one per webhook.
-    pub(crate) templates: Vec<PathBuf>,
-    /// Whether webhooks and Slack get only critical alerts and their resolutions, as PagerDuty does.
-    pub(crate) only_critical: bool,
-    /// The URL of a dead man's switch, or a reference to it such as `env://NAME`.
-    pub(crate) ping_url: Option<Secret>,
-}
-
 /// Forwards alerts until `shutdown` completes. If no server is reachable, keeps trying to connect
 /// indefinitely.
 pub(crate) async fn run(
     connection: &ConnectConfig,
-    config: &ForwardConfig,
+    args: &ForwardArgs,
     env: &Env,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     tokio::pin!(shutdown);
-    let receivers = receivers(config, env)?;
-    let ping_service = PingService::from_config(config, env)?;
+    let receivers = receivers(args, env)?;
+    let ping_service = PingService::from_args(args, env)?;
     let clock = Clock::new();
-    let usual = || saver::default_location(env, connection, &config.prefix, &names(&receivers));
-    let (saver, restored) = Saver::open(&config.state.clone().unwrap_or_else(usual))?;
+    let usual = || saver::default_location(env, connection, &args.prefix, &names(&receivers));
+    let (saver, restored) = Saver::open(&args.state.as_deref().map_or_else(usual, StateLocation::named))?;
     let connection = &connection.with_state_file(saver.path.as_deref());
     let status = StatusLine::of(env);
-    let mut forward = forwarder(&receivers, config, clock.now());
+    let mut forward = forwarder(&receivers, args, clock.now());
     if let Some(restored) = restored {
         forward.restore(restored, clock.now()).iter().for_each(log);
         forward.hold_restored_pages(clock.now());
@@ -114,13 +83,13 @@ pub(crate) async fn run(
             driver.shut_down().await;
             return Ok(());
         }
-        link = connect_subscriber(connection, Retry::Forever, &config.prefix, show) => link?,
+        link = connect_subscriber(connection, Retry::Forever, &args.prefix, show) => link?,
         never = driver.run_while_connecting(status_updates) => match never {},
     };
-    let (alerts_on, _) = subscriptions::subjects(&config.prefix);
+    let (alerts_on, _) = subscriptions::subjects(&args.prefix);
     let server = link.client.server_info().server_name;
     link.spawn(warn_outside_system_account);
-    let mut subscriptions = Subscriptions::open(link, &config.prefix).await?;
+    let mut subscriptions = Subscriptions::open(link, &args.prefix).await?;
     for receiver in &driver.receivers {
         tracing::info!(subject = alerts_on, server, "forwarding to {}", receiver.name);
     }
@@ -157,15 +126,12 @@ async fn warn_outside_system_account(link: FailoverHandle) {
 
 /// Posts a test alert to every receiver. Returns each receiver's name, its response, and the start of the
 /// response body if the post failed.
-pub(crate) async fn test(
-    config: &ForwardConfig,
-    env: &Env,
-) -> Result<Vec<(String, Answer, String)>, Failure> {
-    let receivers = receivers(config, env)?;
+pub(crate) async fn test(args: &ForwardArgs, env: &Env) -> Result<Vec<(String, Answer, String)>, Failure> {
+    let receivers = receivers(args, env)?;
     // Validate `--ping-url` before sending anything, because the test alert pages real people.
-    PingService::from_config(config, env)?;
+    PingService::from_args(args, env)?;
     let now = Clock::new().now();
-    let mut forward = forwarder(&receivers, config, now);
+    let mut forward = forwarder(&receivers, args, now);
     forward.test(now).iter().for_each(log);
     let mut answers = Vec::new();
     while let Some(post) = forward.poll_post(now) {
@@ -189,10 +155,10 @@ pub(crate) async fn test(
 /// Calls `--ping-url` once. Returns the service's name and, if the ping failed, the error. Returns `None` if
 /// the flag isn't set.
 pub(crate) async fn test_ping(
-    config: &ForwardConfig,
+    args: &ForwardArgs,
     env: &Env,
 ) -> Result<Option<(String, Option<String>)>, Failure> {
-    let Some(service) = PingService::from_config(config, env)? else { return Ok(None) };
+    let Some(service) = PingService::from_args(args, env)? else { return Ok(None) };
     Ok(Some((service.name.clone(), service.ping().await.err())))
 }
 
@@ -200,10 +166,11 @@ fn names(receivers: &[HttpReceiver]) -> Vec<(ReceiverKind, String)> {
     receivers.iter().map(|receiver| (receiver.format.kind(), receiver.name.clone())).collect()
 }
 
-fn forwarder(receivers: &[HttpReceiver], config: &ForwardConfig, now: Stamp) -> Forward {
-    let mut forward = Forward::new(names(receivers), config.rules.clone(), now);
+fn forwarder(receivers: &[HttpReceiver], args: &ForwardArgs, now: Stamp) -> Forward {
+    let rules = ForwardRules { only_firing: args.only_firing, keep: args.keep };
+    let mut forward = Forward::new(names(receivers), rules, now);
     forward.set_host(&super::host::HOST);
-    if config.only_critical {
+    if args.only_critical {
         forward.set_only_critical();
     }
     for (number, receiver) in receivers.iter().enumerate() {
@@ -223,9 +190,6 @@ struct Driver {
     pinger: Option<Pinger>,
 }
 
-/// A type without values, for a function that never returns.
-enum Never {}
-
 impl Driver {
     /// Returns the status line for systemd.
     fn status(&self, link: ConnectionStatus) -> String {
@@ -240,7 +204,10 @@ impl Driver {
     }
 
     /// Keeps running timers and sending posts while the first NATS connection is being established.
-    async fn run_while_connecting(&mut self, mut status_updates: watch::Receiver<ConnectionStatus>) -> Never {
+    async fn run_while_connecting(
+        &mut self,
+        mut status_updates: watch::Receiver<ConnectionStatus>,
+    ) -> Infallible {
         loop {
             if self.step(status_updates.changed()).await.is_some() {
                 self.forward.set_connection_status(*status_updates.borrow(), self.clock.now());

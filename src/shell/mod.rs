@@ -21,6 +21,7 @@ pub(crate) mod service_manager;
 // The I/O loops that execute the decisions of the pure state machines.
 pub(crate) mod daemon;
 pub(crate) mod doctor;
+#[cfg(feature = "cli")]
 pub(crate) mod forward;
 pub(crate) mod one_shot;
 

@@ -5,7 +5,7 @@ use reqwest::Client;
 use tokio::task::JoinSet;
 use url::Url;
 
-use super::ForwardConfig;
+use super::args::ForwardArgs;
 use super::receiver::{Endpoint, describe_error, read_beginning, tls_config};
 use crate::base::failure::Failure;
 use crate::base::stamp::Stamp;
@@ -25,9 +25,9 @@ pub(super) struct PingService {
 
 impl PingService {
     /// Creates the client for the dead man's switch, or returns `None` if `--ping-url` isn't set.
-    pub(super) fn from_config(config: &ForwardConfig, env: &Env) -> Result<Option<Self>, Failure> {
-        let Some(given) = &config.ping_url else { return Ok(None) };
-        let tls = tls_config(config.tls_ca.as_deref())?;
+    pub(super) fn from_args(args: &ForwardArgs, env: &Env) -> Result<Option<Self>, Failure> {
+        let Some(given) = &args.ping_url else { return Ok(None) };
+        let tls = tls_config(args.receiver_tlsca.as_deref())?;
         let credentials_hint = "use a URL that has its token in the path or the query, such as ?apiKey=KEY";
         let Endpoint { origin, url, client } =
             Endpoint::parse("--ping-url", given, credentials_hint, &tls, env)?;

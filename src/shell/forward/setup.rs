@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::ForwardConfig;
+use super::args::ForwardArgs;
 use super::format::BodyFormat;
 use super::receiver::{Header, HttpReceiver, tls_config};
 use crate::base::failure::{Failure, FailureKind, reason};
@@ -16,31 +16,31 @@ const PAGERDUTY: &str = "https://events.pagerduty.com";
 const ROUTING_KEY_LENGTH: usize = 32;
 
 /// Returns all receivers, Alertmanagers first.
-pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<HttpReceiver>, Failure> {
+pub(super) fn receivers(args: &ForwardArgs, env: &Env) -> Result<Vec<HttpReceiver>, Failure> {
     let bad = |message: &str, hint: &str| Err(Failure::new(FailureKind::Config, message, hint));
     let headers = |flag: &str, given: &[Secret]| -> Result<Vec<Header>, Failure> {
         given.iter().map(|text| Header::parse(flag, text, env)).collect()
     };
-    let (templates, webhooks) = (config.templates.len(), config.webhooks.len());
+    let (templates, webhooks) = (args.webhook_template.len(), args.webhooks.len());
     if templates > webhooks || (2..webhooks).contains(&templates) {
         let hint = "pass one template for all webhooks, or one for each in the same order. Use `none` \
          for no template";
         return bad(&format!("got {templates} --webhook-template for {webhooks} --webhook"), hint);
     }
-    if config.pagerduty_url.is_some() && config.pagerduty.is_empty() {
+    if args.pagerduty_url.is_some() && args.pagerduty.is_empty() {
         return bad("--pagerduty-url requires a PagerDuty key", "add --pagerduty KEY");
     }
     let mut given = Vec::new();
-    for address in &config.alertmanagers {
+    for address in &args.alertmanagers {
         given.push((
             BodyFormat::Alertmanager,
             address,
-            headers("--alertmanager-header", &config.alertmanager_headers)?,
+            headers("--alertmanager-header", &args.alertmanager_headers)?,
         ));
     }
-    let mut paths = config.templates.iter().cycle();
-    for address in &config.webhooks {
-        let headers = headers("--webhook-header", &config.webhook_headers)?;
+    let mut paths = args.webhook_template.iter().cycle();
+    for address in &args.webhooks {
+        let headers = headers("--webhook-header", &args.webhook_headers)?;
         let is_json = headers.iter().all(Header::allows_json);
         let path = paths.next().filter(|path| path.as_os_str() != "none");
         given.push((
@@ -49,9 +49,9 @@ pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<HttpRec
             headers,
         ));
     }
-    given.extend(config.slack.iter().map(|address| (BodyFormat::Slack, address, Vec::new())));
-    let pagerduty = config.pagerduty_url.clone().unwrap_or_else(|| PAGERDUTY.into());
-    for key in &config.pagerduty {
+    given.extend(args.slack.iter().map(|address| (BodyFormat::Slack, address, Vec::new())));
+    let pagerduty = args.pagerduty_url.clone().unwrap_or_else(|| PAGERDUTY.into());
+    for key in &args.pagerduty {
         given.push((BodyFormat::PagerDuty(routing_key(key, env)?), &pagerduty, Vec::new()));
     }
     if given.is_empty() {
@@ -60,7 +60,7 @@ pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<HttpRec
             "pass --alertmanager http://HOST:9093, --slack URL, --pagerduty KEY or --webhook URL",
         );
     }
-    let tls = tls_config(config.tls_ca.as_deref())?;
+    let tls = tls_config(args.receiver_tlsca.as_deref())?;
     let mut receivers: Vec<HttpReceiver> = Vec::new();
     for (format, address, headers) in given {
         let place =
