@@ -130,6 +130,21 @@ pub(crate) struct LifeFlags {
     pub(crate) prefix: String,
 }
 
+#[derive(Debug, Default, Args)]
+pub(crate) struct PlannedFlags {
+    /// Wait this long before a clean shutdown becomes critical, unless a second peer fails or the quorum is
+    /// lost; at most 1d [default: 0s]
+    #[arg(long, env = "METAWATCH_PLANNED_GRACE", value_name = "DURATION", help_heading = "Alerts")]
+    #[arg(value_parser = |text: &str| values::between(text, Duration::ZERO, Duration::from_secs(86_400)))]
+    planned_grace: Option<Duration>,
+}
+
+impl PlannedFlags {
+    pub(crate) fn grace(&self) -> Option<Duration> {
+        self.planned_grace.filter(|grace| !grace.is_zero())
+    }
+}
+
 /// Which part of a large system is shown.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SelectionFlags {

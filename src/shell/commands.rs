@@ -12,15 +12,12 @@ mod doctor;
 mod example;
 mod explain;
 mod forward;
-mod health;
 mod history;
 mod impact;
-mod invocation;
 mod listen;
 mod observe;
 mod ok_to_stop;
 mod panic;
-mod planned;
 mod replay;
 mod run;
 mod runtime;
@@ -33,15 +30,14 @@ use std::path::PathBuf;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::base::failure::Failure;
-use crate::message::Event;
+use crate::message::{Event, PREFIX};
 use crate::present::report::json;
 use crate::shell::cli::{self, OutputFlags, Refused, RuleFlags, VERSION, help};
 use crate::shell::forward::ForwardArgs;
 use crate::shell::log_queue;
-use crate::shell::nats::config::{ConnectFlags, Env};
+use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env};
 use crate::shell::service_manager::StatusLine;
 use crate::shell::terminal::report::{self, Out};
-use invocation::Invocation;
 
 #[derive(Debug, Parser)]
 #[command(name = "metawatch", version = VERSION, about, after_help = help::TOP, after_long_help = help::TOP_LONG)]
@@ -120,6 +116,26 @@ pub(crate) enum Action {
         #[arg(long, value_name = "DIR")]
         prefix: Option<PathBuf>,
     },
+}
+
+/// The global flags and the environment, which every command receives.
+struct Invocation<'a> {
+    connect: &'a ConnectFlags,
+    env: &'a Env,
+    /// Whether to report only warnings and errors.
+    quiet: bool,
+}
+
+impl Invocation<'_> {
+    fn config(&self) -> Result<ConnectConfig, Failure> {
+        ConnectConfig::resolve(self.connect, self.env)
+    }
+
+    /// Returns the watcher name to use in commands that don't connect to NATS.
+    fn name(&self) -> String {
+        let variable = || self.env.variable("METAWATCH_CONNECTION_NAME").map(str::to_owned);
+        self.connect.connection_name.clone().or_else(variable).unwrap_or_else(|| PREFIX.to_owned())
+    }
 }
 
 impl CommandLine {

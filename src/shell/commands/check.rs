@@ -7,8 +7,7 @@ use clap::{Args, ValueEnum};
 use futures_util::future::OptionFuture;
 use tokio::time::timeout;
 
-use super::health;
-use super::invocation::Invocation;
+use super::Invocation;
 use super::observe::{AssetFlags, PollDepth, list, observe_and_then, with_connection};
 use super::settings::rules;
 use crate::base::failure::Failure;
@@ -17,6 +16,7 @@ use crate::decide::check::ASSETS_BROKEN;
 use crate::decide::watcher_report::NoResponse;
 use crate::inspect::Inspection;
 use crate::inspect::health::HealthChecks;
+use crate::observe::asset_snapshot::TargetServer;
 use crate::pipeline::Step;
 use crate::present::assets::AssetOverview;
 use crate::present::report::{CheckReport, Report, json, nagios, prometheus, text};
@@ -26,7 +26,11 @@ use crate::shell::cli::{RuleFlags, SelectionFlags, UNKNOWN, values};
 use crate::shell::clock::Clock;
 use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::connect::FailoverHandle;
+use crate::shell::nats::health;
 use crate::shell::terminal::report::{self, Out};
+
+/// How long a server may take for each reply of its health check.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The flags of `metawatch check`.
 #[derive(Debug, Args)]
@@ -132,7 +136,7 @@ fn check_report(
         let alerts =
             timeout(left().unwrap_or(Duration::MAX), report_for(handle, args.assets.prefix(), &step.view));
         let checks = OptionFuture::from(
-            is_about_assets.then(|| health::request(handle, HealthChecks::targets(step, groups), left())),
+            is_about_assets.then(|| check_health(handle, HealthChecks::targets(step, groups), left())),
         );
         let (alerts, checks) = tokio::join!(alerts, checks);
         (watcher_reply, health) = (alerts.unwrap_or(Err(NoResponse::TimedOut)), checks.unwrap_or_default());
@@ -149,4 +153,24 @@ fn check_report(
     // Skip the destructors. The process is about to exit, and the OS frees the memory faster.
     std::mem::forget(conclusion);
     Ok((report, assets, names))
+}
+
+/// Requests a health check from each target. `left` is the time remaining until `--deadline`.
+async fn check_health(
+    handle: &FailoverHandle,
+    targets: Vec<TargetServer>,
+    left: Option<Duration>,
+) -> HealthChecks {
+    if targets.is_empty() {
+        return HealthChecks::default();
+    }
+    let checks = async {
+        let responses = health::list_and_check(handle, &targets, Clock::new(), HEALTH_TIMEOUT).await;
+        responses.into_iter().map(|response| response.check).collect()
+    };
+    let checks = timeout(left.unwrap_or(Duration::MAX), checks).await;
+    let checks = checks.unwrap_or_else(|_| {
+        vec![Err("the health check did not finish before --deadline".to_owned()); targets.len()]
+    });
+    HealthChecks(targets.into_iter().zip(checks).collect())
 }

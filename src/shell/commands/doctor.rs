@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use super::invocation::Invocation;
+use super::Invocation;
 use super::run::RunArgs;
 use super::runtime::{block_on, stop_signal};
 use crate::base::failure::Failure;

@@ -1,6 +1,6 @@
 //! `metawatch forward`.
 
-use super::invocation::Invocation;
+use super::Invocation;
 use super::runtime::{block_on, stop_signal};
 use crate::base::failure::{Failure, FailureKind};
 use crate::forward::answer::Meaning;

@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 
-use super::invocation::Invocation;
+use super::Invocation;
 use super::runtime::block_on;
 use crate::base::code;
 use crate::base::failure::{Failure, FailureKind};

@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use super::invocation::Invocation;
+use super::Invocation;
 use super::runtime::block_on;
 use super::settings::{instance, monitor};
 use crate::base::failure::{Failure, FailureKind};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::invocation::Invocation;
+use super::Invocation;
 use super::runtime::block_on;
 use super::settings::{instance, monitor, one_shot_settings};
 use crate::base::failure::Failure;

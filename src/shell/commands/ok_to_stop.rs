@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::builder::{BoolishValueParser, NonEmptyStringValueParser};
 use clap::{ArgAction, Args};
 
+use super::Invocation;
 use super::impact::ImpactFormat;
-use super::invocation::Invocation;
 use super::runtime::block_on;
 use crate::base::failure::Failure;
 use crate::decide::stop_gate::{GateDecision, StopRequest};

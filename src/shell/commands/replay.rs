@@ -5,16 +5,15 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::invocation::Invocation;
-use super::planned::PlannedFlags;
+use super::Invocation;
 use super::settings::{life, monitor, rules};
 use crate::base::failure::Failure;
 use crate::input::reader::ReplaySink;
 use crate::pipeline::Settings;
 use crate::present::report::lines;
 use crate::publish::event::Outgoing;
-use crate::shell::cli::{LifeFlags, LineFormat, RuleFlags, values};
-use crate::shell::files::replay::replay;
+use crate::shell::cli::{LifeFlags, LineFormat, PlannedFlags, RuleFlags, values};
+use crate::shell::files::offline::replay;
 use crate::shell::terminal::report::{self, Out};
 
 /// The flags of `metawatch replay`.

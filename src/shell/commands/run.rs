@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::invocation::Invocation;
-use super::planned::PlannedFlags;
+use super::Invocation;
 use super::runtime::{block_on, stop_signal};
 use super::settings::{instance, life, monitor, rules};
 use crate::base::failure::Failure;
@@ -20,7 +19,7 @@ use crate::decide::impact::InventoryOptions;
 use crate::pipeline::Settings;
 use crate::present::status::access;
 use crate::publish::system::SystemId;
-use crate::shell::cli::{LifeFlags, RuleFlags, values};
+use crate::shell::cli::{LifeFlags, PlannedFlags, RuleFlags, values};
 use crate::shell::daemon::{self, RunConfig};
 use crate::shell::disk;
 use crate::shell::files::record::Rotation;

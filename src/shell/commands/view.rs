@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::invocation::Invocation;
+use super::Invocation;
 use super::observe::{AssetFlags, PollDepth, list, observe_and_then, with_connection};
 use super::runtime::{block_on, leave_signal};
 use super::settings::{instance, monitor, one_shot_settings, rules};

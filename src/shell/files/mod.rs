@@ -4,12 +4,6 @@ pub(crate) mod record;
 pub(crate) mod state_file;
 
 #[cfg(feature = "cli")]
-mod archive;
-#[cfg(feature = "cli")]
 pub(crate) mod offline;
-#[cfg(feature = "cli")]
-mod ratio;
-#[cfg(feature = "cli")]
-pub(crate) mod replay;
 #[cfg(feature = "cli")]
 mod unpack;

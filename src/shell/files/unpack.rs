@@ -1,14 +1,14 @@
 //! Opens input files, unpacking gzip and decoding UTF-16 on the fly. For other compression formats, the error
 //! names the command that unpacks them.
 
+mod archive;
+
 use std::fs::File;
 use std::io::{self, BufReader, Cursor, ErrorKind, Read, Take};
 use std::path::Path;
 
 use flate2::bufread::MultiGzDecoder;
 
-use super::archive;
-use super::ratio::check_ratio;
 use crate::base::failure::{Failure, FailureKind};
 use crate::input::reader::{Content, unreadable};
 use crate::shell::text_file::as_utf8;
@@ -28,6 +28,10 @@ const UNSUPPORTED_FORMATS: [(&[u8], &str, &str); 6] = [
     (b"\xff\x06\0\0sN", "snappy", "snzip -dc"),
     (b"\x1f\x9d", "compress", "gzip -dc"),
 ];
+/// The highest accepted compression ratio. Real recordings stay below 100.
+const RATIO_MAX: u64 = 250;
+/// Input that unpacks to at most this size is exempt from [`RATIO_MAX`].
+const RATIO_EXEMPT_BYTES: u64 = 256 << 10;
 
 /// Returns the name by which messages refer to a file, or to stdin for `-`.
 pub(super) fn name_of(path: &Path) -> String {
@@ -93,4 +97,13 @@ impl<R: Read> Read for Gzip<R> {
         self.unpacked += read as u64;
         check_ratio(u64::MAX - self.decoder.get_ref().limit(), self.unpacked).map(|()| read)
     }
+}
+
+/// Rejects a decompression bomb.
+fn check_ratio(packed: u64, unpacked: u64) -> io::Result<()> {
+    if unpacked <= packed.saturating_mul(RATIO_MAX).max(RATIO_EXEMPT_BYTES) {
+        return Ok(());
+    }
+    let why = format!("it unpacks to more than {RATIO_MAX} times its size, which is the limit");
+    Err(io::Error::new(ErrorKind::FileTooLarge, why))
 }

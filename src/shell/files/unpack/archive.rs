@@ -6,7 +6,7 @@ use std::io::{Cursor, Read};
 use serde_json::value::RawValue;
 use zip::ZipArchive;
 
-use super::ratio::check_ratio;
+use super::check_ratio;
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::printable;
 use crate::input::reader::unreadable;
