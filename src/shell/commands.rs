@@ -131,6 +131,13 @@ impl Invocation<'_> {
         ConnectConfig::resolve(self.connect, self.env)
     }
 
+    /// Reports progress on stderr, unless `--quiet` is given.
+    fn note(&self, message: &str) {
+        if !self.quiet {
+            report::note(message);
+        }
+    }
+
     /// Returns the watcher name to use in commands that don't connect to NATS.
     fn name(&self) -> String {
         let variable = || self.env.variable("METAWATCH_CONNECTION_NAME").map(str::to_owned);
@@ -174,7 +181,7 @@ impl Action {
             Self::Check(args) => check::run(&args, invocation, out),
             Self::View(args) => view::run(&args, invocation, out).map(|()| 0),
             Self::Replay(args) => replay::run(&args, invocation, out).map(|()| 0),
-            Self::Listen(args) => listen::run(&invocation.config()?, &args, invocation.quiet, out),
+            Self::Listen(args) => listen::run(&args, invocation, out),
             Self::Forward(args) => forward::run(*args, invocation, out),
             Self::Impact(args) => impact::run(&args, invocation, out),
             Self::OkToStop(args) => ok_to_stop::run(args, invocation, out),
@@ -193,41 +200,35 @@ impl Action {
 /// then on, a panic in any thread ends the process.
 #[doc(hidden)]
 pub fn main(words: &[OsString], env: &Env) -> u8 {
-    match CommandLine::read(words) {
-        Ok(line) => {
-            if line.action.as_ref().is_some_and(Action::is_service) {
-                log_queue::start();
-            }
-            report::trace(&line.output, env);
-            panic::exit_on_panic(line.action.as_ref().map_or(1, Action::failure_code));
-            let code = execute(line, env);
-            log_queue::finish();
-            code
-        }
+    let CommandLine { action, connect, output } = match CommandLine::read(words) {
+        Ok(line) => line,
         Err(Refused { error, code }) => {
             report::refused(&error, env);
-            code
+            return code;
         }
-    }
-}
-
-/// Runs the command that was given, and returns the exit code.
-pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env: &Env) -> u8 {
-    let invocation = Invocation { connect: &connect, env, quiet: output.quiet };
-    let mut out = Out::stdout(output.color, env);
+    };
     let failure_code = action.as_ref().map_or(1, Action::failure_code);
     let is_service = action.as_ref().is_some_and(Action::is_service);
+    if is_service {
+        log_queue::start();
+    }
+    report::trace(&output, env);
+    panic::exit_on_panic(failure_code);
+    let invocation = Invocation { connect: &connect, env, quiet: output.quiet };
+    let mut out = Out::stdout(output.color, env);
     let done = match action {
         Some(action) => action.run(&invocation, &mut out),
         None => out.write(&command_line().render_help().to_string()).map(|()| 0),
     };
-    done.and_then(|code| out.flush().map(|()| code)).unwrap_or_else(|failure| {
+    let code = done.and_then(|code| out.flush().map(|()| code)).unwrap_or_else(|failure| {
         report::failed(&failure);
         if is_service {
             StatusLine::of(env).show_failure(&failure);
         }
         failure_code
-    })
+    });
+    log_queue::finish();
+    code
 }
 
 /// Returns the clap definition of all commands, for parsing, completions and documentation.

@@ -58,16 +58,16 @@ pub(crate) struct ObservationResult {
     pub(crate) nats: Option<FailoverHandle>,
 }
 
-/// Connects and polls the cluster. At `deadline`, returns the result so far, or fails if there is none. With
-/// `watcher_prefix`, it doesn't wait for a leader if a running watcher reports that the quorum is lost.
+/// Connects and polls the cluster. At `deadline`, returns the result so far, or fails if there is none. It
+/// doesn't wait for a leader if a running watcher with `watcher_prefix` reports that the quorum is lost.
 pub(crate) async fn observe_within(
     config: &ConnectConfig,
     settings: Settings,
     how: ObserveUntil<'_>,
     deadline: Option<Duration>,
-    watcher_prefix: Option<&str>,
+    watcher_prefix: &str,
 ) -> Result<ObservationResult, Failure> {
-    let watcher_prefix = watcher_prefix.map(str::to_owned);
+    let watcher_prefix = Some(watcher_prefix.to_owned());
     let mut observer =
         OneShotObserver { watcher_prefix, ..OneShotObserver::new(config, settings, how, deadline) };
     let done = tokio::time::timeout(observer.deadline, observer.run()).await;

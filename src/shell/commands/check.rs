@@ -8,7 +8,7 @@ use futures_util::future::OptionFuture;
 use tokio::time::timeout;
 
 use super::Invocation;
-use super::observe::{AssetFlags, PollDepth, list, observe_and_then, with_connection};
+use super::observe::{AssetFlags, list, observe_and_then, with_connection};
 use super::settings::rules;
 use crate::base::failure::Failure;
 use crate::base::name::ShortNames;
@@ -27,6 +27,7 @@ use crate::shell::clock::Clock;
 use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::health;
+use crate::shell::one_shot::ObserveUntil;
 use crate::shell::terminal::report::{self, Out};
 
 /// How long a server may take for each reply of its health check.
@@ -127,22 +128,22 @@ fn check_report(
 ) -> Result<(CheckReport, AssetOverview, ShortNames), Failure> {
     let only_problems = matches!(format, CheckFormat::Nagios | CheckFormat::Text);
     let (clock, deadline) = (Clock::new(), args.deadline);
-    let (began, depth) = (clock.now(), PollDepth::Verdict(deadline));
+    let (began, prefix) = (clock.now(), args.assets.prefix());
     let left = || deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
     let groups = &args.selection.groups;
     let is_about_assets = args.assets.wanted().is_some() && ASSETS_BROKEN.is_chosen(&rules(&args.rules));
     let (mut watcher_reply, mut health) = (Ok(Default::default()), HealthChecks::default());
     let query = async |handle: &FailoverHandle, step: &Step| {
-        let alerts =
-            timeout(left().unwrap_or(Duration::MAX), report_for(handle, args.assets.prefix(), &step.view));
+        let alerts = timeout(left().unwrap_or(Duration::MAX), report_for(handle, prefix, &step.view));
         let checks = OptionFuture::from(
             is_about_assets.then(|| check_health(handle, HealthChecks::targets(step, groups), left())),
         );
         let (alerts, checks) = tokio::join!(alerts, checks);
         (watcher_reply, health) = (alerts.unwrap_or(Err(NoResponse::TimedOut)), checks.unwrap_or_default());
     };
+    let how = ObserveUntil::UntilSettled { progress: &mut |message| invocation.note(message) };
     let (observation, connection) =
-        observe_and_then(args.from.as_deref(), &args.rules, invocation, depth, args.assets.prefix(), query)?;
+        observe_and_then(args.from.as_deref(), &args.rules, invocation, how, deadline, prefix, query)?;
     let inspection = Inspection::new(observation, watcher_reply, health, groups, rules(&args.rules))?;
     let connected = connection.as_ref();
     let listed = list(&inspection, &args.assets, connected.filter(|_| inspection.needs_listing()), left)?;

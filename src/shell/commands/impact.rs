@@ -20,7 +20,7 @@ use crate::shell::cli::values;
 use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::inventory::{self, Collected};
 use crate::shell::one_shot::{self, ObservationResult, ObserveUntil};
-use crate::shell::terminal::report::{self, Out};
+use crate::shell::terminal::report::Out;
 
 pub(super) const HELP: &str = "\
 Examples:
@@ -58,16 +58,11 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
     let config = invocation.config()?;
     let (monitor, prefix) = (monitor(config.name.clone(), instance()), flags.prefix.clone());
     let settings = Settings { rules: Rules::default(), life: AlertRules::default(), monitor, prefix };
-    let mut progress = |message: &str| {
-        if !invocation.quiet {
-            report::note(message);
-        }
-    };
     let screen = out.is_terminal().then(|| out.columns());
     let (list, names) = block_on(async {
-        let how = ObserveUntil::UntilSettled { progress: &mut progress };
+        let how = ObserveUntil::UntilSettled { progress: &mut |message| invocation.note(message) };
         let ObservationResult { observation, connection, nats, .. } =
-            one_shot::observe_within(&config, settings, how, None, Some(&flags.prefix)).await?;
+            one_shot::observe_within(&config, settings, how, None, &flags.prefix).await?;
         let mut watcher = match nats {
             Some(nats) => report_for(&nats, &flags.prefix, &observation.step.view).await.unwrap_or_default(),
             None => WatcherReport::default(),

@@ -6,12 +6,12 @@ use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use tokio::sync::Notify;
 
+use super::Invocation;
 use super::runtime::{block_on, stop_signal};
 use crate::base::failure::Failure;
 use crate::message::State;
 use crate::present::report::{json, lines};
 use crate::shell::cli::{LineFormat, values};
-use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::listen::{self, ListenEnd, ListenEvent, ListenOptions};
 use crate::shell::terminal::report::{self, Out};
 
@@ -63,12 +63,8 @@ impl ValueEnum for State {
 
 /// Prints the events that watchers publish, and returns the exit code. Stops on SIGINT or SIGTERM, at the
 /// `--count` or `--for` limit, or when stdout is closed.
-pub(super) fn run(
-    config: &ConnectConfig,
-    args: &ListenArgs,
-    quiet: bool,
-    out: &mut Out,
-) -> Result<u8, Failure> {
+pub(super) fn run(args: &ListenArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
+    let config = invocation.config()?;
     let over = Notify::new();
     let shutdown = async {
         tokio::select! {
@@ -79,7 +75,7 @@ pub(super) fn run(
     let mut write_error = None;
     let mut on_event = |reported: ListenEvent<'_>| {
         let is_informational = matches!(reported, ListenEvent::Begun { .. } | ListenEvent::First(_));
-        if is_informational && quiet {
+        if is_informational && invocation.quiet {
             return;
         }
         if let Err(failure) = print(reported, args, out) {
@@ -91,7 +87,7 @@ pub(super) fn run(
     };
     let count = if args.once { Some(1) } else { args.count };
     let options = ListenOptions { count, state: args.state, within: args.within };
-    let end = block_on(listen::listen(config, &args.prefix, options, shutdown, &mut on_event))?;
+    let end = block_on(listen::listen(&config, &args.prefix, options, shutdown, &mut on_event))?;
     if let Some(failure) = write_error {
         return Err(failure);
     }

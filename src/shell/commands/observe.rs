@@ -8,8 +8,9 @@ use tokio::time::timeout;
 
 use super::Invocation;
 use super::runtime::block_on;
-use super::settings::{instance, monitor, one_shot_settings};
+use super::settings::{instance, monitor, rules};
 use crate::base::failure::Failure;
+use crate::decide::alert::AlertRules;
 use crate::inspect::{Inspection, Observation};
 use crate::message::PREFIX;
 use crate::observe::inventory::Inventories;
@@ -23,7 +24,7 @@ use crate::shell::nats::inventory::{self, Collected};
 use crate::shell::one_shot::{self, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report;
 
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct AssetFlags {
     /// Do not check which streams and consumers are affected or still catching up
     #[arg(long, env = "METAWATCH_NO_IMPACT", help_heading = "Impact")]
@@ -72,15 +73,6 @@ pub(super) fn list(
     })
 }
 
-/// How long to keep polling.
-#[derive(Clone, Copy)]
-pub(super) enum PollDepth {
-    /// Poll the servers once.
-    Once,
-    /// Poll until the result of every check is final, or until this optional time limit expires.
-    Verdict(Option<Duration>),
-}
-
 /// Adds this invocation's connection flags to the commands that a report suggests.
 pub(super) fn with_connection(
     report: CheckReport,
@@ -99,27 +91,22 @@ pub(super) fn observe_and_then(
     path: Option<&Path>,
     flags: &RuleFlags,
     invocation: &Invocation<'_>,
-    depth: PollDepth,
+    how: ObserveUntil<'_>,
+    deadline: Option<Duration>,
     prefix: &str,
     then: impl AsyncFnOnce(&FailoverHandle, &Step),
 ) -> Result<(Observation, Option<ConnectConfig>), Failure> {
+    // Alerts resolve after one healthy epoch, because a one-shot command stops polling at that point.
+    let life = AlertRules { resolve_after: 1, ..AlertRules::default() };
+    let settings = |monitor| Settings { rules: rules(flags), life, monitor, prefix: PREFIX.to_owned() };
     if let Some(path) = path {
-        let settings = resolving_immediately(one_shot_settings(flags, monitor(invocation.name(), "file")));
+        let settings = settings(monitor(invocation.name(), "file"));
         return offline::read(path, settings, &mut report::warn).map(|observation| (observation, None));
     }
     let config = invocation.config()?;
-    let settings = resolving_immediately(one_shot_settings(flags, monitor(config.name.clone(), instance())));
-    let mut progress = |message: &str| {
-        if !invocation.quiet {
-            report::note(message);
-        }
-    };
-    let (how, deadline) = match depth {
-        PollDepth::Once => (ObserveUntil::Once, None),
-        PollDepth::Verdict(deadline) => (ObserveUntil::UntilSettled { progress: &mut progress }, deadline),
-    };
+    let settings = settings(monitor(config.name.clone(), instance()));
     let ObservationResult { observation, pipeline, connection, .. } = block_on(async {
-        let result = one_shot::observe_within(&config, settings, how, deadline, Some(prefix)).await?;
+        let result = one_shot::observe_within(&config, settings, how, deadline, prefix).await?;
         if let Some(nats) = &result.nats {
             then(nats, &result.observation.step).await;
         }
@@ -128,10 +115,4 @@ pub(super) fn observe_and_then(
     // Skip the destructors. The process is about to exit, and the OS frees the memory faster.
     std::mem::forget(pipeline);
     Ok((observation, Some(connection)))
-}
-
-/// Makes alerts resolve after one healthy epoch, because a one-shot command stops polling at that point.
-fn resolving_immediately(mut settings: Settings) -> Settings {
-    settings.life.resolve_after = 1;
-    settings
 }

@@ -107,46 +107,34 @@ fn server_version(text: &str) -> Result<String, &'static str> {
 }
 
 pub(super) fn run(args: StopArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let StopArgs {
-        names,
-        any,
-        strict,
-        keep_messages,
-        accept_difference,
-        next_version,
-        ignore,
-        wait,
-        group,
-        prefix,
-        format,
-    } = args;
     let stop = StopRequest {
-        servers: names,
-        any,
-        group,
-        strict,
-        keep_messages,
-        ignore,
-        accept_difference,
-        next_version,
+        servers: args.names,
+        any: args.any,
+        group: args.group,
+        strict: args.strict,
+        keep_messages: args.keep_messages,
+        ignore: args.ignore,
+        accept_difference: args.accept_difference,
+        next_version: args.next_version,
     };
     let mut last_line = String::new();
     let progress = |decision: &GateDecision| {
         let line = StopReport::new(&stop, decision).progress();
-        if !invocation.quiet && line != last_line {
-            report::note(&format!("waiting: {line}"));
+        if line != last_line {
+            invocation.note(&format!("waiting: {line}"));
             last_line = line;
         }
     };
+    let wait = args.wait.unwrap_or_default();
     let result = block_on(async {
-        stop_gate::evaluate(&invocation.config()?, &stop, &prefix, wait.unwrap_or_default(), progress).await
+        stop_gate::evaluate(&invocation.config()?, &stop, &args.prefix, wait, progress).await
     });
     let (decision, failure) = match result {
         Ok(decision) => (decision, None),
         Err(failure) => (GateDecision::cannot_tell(failure.to_string()), Some(failure)),
     };
     let stop_report = StopReport::new(&stop, &decision);
-    out.write(&match format {
+    out.write(&match args.format {
         ImpactFormat::Text if out.is_terminal() => stop_report.terminal_text(out.columns()),
         ImpactFormat::Text => stop_report.text(),
         ImpactFormat::Json => json::document(&stop_report, out.is_terminal())?,

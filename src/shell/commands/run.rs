@@ -100,6 +100,7 @@ pub(super) fn run(args: &RunArgs, invocation: &Invocation<'_>) -> Result<(), Fai
         !connection.servers.iter().any(|it| earlier.iter().any(|url| url == it.as_url_str()))
     });
     block_on(async {
+        #[cfg(unix)]
         record::reopen_on_hangup(&config.rotation, config.record.is_some());
         daemon::watch(&connection, &config, has_new_addresses, stop_signal()).await
     })

@@ -48,11 +48,7 @@ async fn first_of(kinds: &[tokio::signal::unix::SignalKind]) {
     let signals: Result<Vec<_>, _> = kinds.iter().map(|kind| tokio::signal::unix::signal(*kind)).collect();
     // If the handlers can't be installed, the signals' default action still terminates the process.
     let Ok(mut signals) = signals else { return std::future::pending().await };
-    std::future::poll_fn(|context| {
-        let came = signals.iter_mut().any(|signal| signal.poll_recv(context).is_ready());
-        if came { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
-    })
-    .await;
+    futures_util::future::select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
 }
 
 #[cfg(not(unix))]

@@ -4,8 +4,7 @@ use std::hash::BuildHasher;
 
 use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
-use crate::message::{Monitor, PREFIX};
-use crate::pipeline::Settings;
+use crate::message::Monitor;
 use crate::shell::cli::{LifeFlags, RuleFlags};
 
 pub(super) fn monitor(name: String, instance: impl Into<String>) -> Monitor {
@@ -33,9 +32,4 @@ pub(super) fn rules(flags: &RuleFlags) -> Rules {
 
 pub(super) fn life(flags: &LifeFlags) -> AlertRules {
     AlertRules { resolve_after: flags.resolve_after, flap_window: flags.flap_window, remind: flags.remind }
-}
-
-/// Returns the settings for `check` and `view`, which use the default alert rules.
-pub(super) fn one_shot_settings(flags: &RuleFlags, monitor: Monitor) -> Settings {
-    Settings { rules: rules(flags), life: AlertRules::default(), monitor, prefix: PREFIX.to_owned() }
 }

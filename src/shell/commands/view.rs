@@ -6,11 +6,13 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::Invocation;
-use super::observe::{AssetFlags, PollDepth, list, observe_and_then, with_connection};
+use super::observe::{AssetFlags, list, observe_and_then, with_connection};
 use super::runtime::{block_on, leave_signal};
-use super::settings::{instance, monitor, one_shot_settings, rules};
+use super::settings::{instance, monitor, rules};
 use crate::base::extended::Extended;
 use crate::base::failure::Failure;
+use crate::base::rules::Rules;
+use crate::decide::alert::AlertRules;
 use crate::inspect::Inspection;
 use crate::inspect::health::HealthChecks;
 use crate::pipeline::{Settings, Step};
@@ -23,6 +25,7 @@ use crate::shell::cli::{RuleFlags, SelectionFlags, values};
 use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
+use crate::shell::one_shot::ObserveUntil;
 use crate::shell::terminal::report::Out;
 use crate::shell::terminal::watch::{self, Observer};
 
@@ -67,19 +70,17 @@ enum ViewFormat {
 
 pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<(), Failure> {
     if args.watch {
-        let config = invocation.config()?;
-        let mut settings = one_shot_settings(&args.rules, monitor(config.name.clone(), instance()));
-        settings.rules.interval = args.interval;
-        settings.prefix = args.assets.prefix().to_owned();
-        return watch(&config, settings, args, out);
+        return watch(&invocation.config()?, args, out);
     }
-    let depth = if args.once { PollDepth::Once } else { PollDepth::Verdict(None) };
+    let progress = &mut |message: &str| invocation.note(message);
+    let how = if args.once { ObserveUntil::Once } else { ObserveUntil::UntilSettled { progress } };
+    let prefix = args.assets.prefix();
     let mut watcher_reply = Ok(Default::default());
     let query = async |handle: &FailoverHandle, step: &Step| {
-        watcher_reply = report_for(handle, args.assets.prefix(), &step.view).await
+        watcher_reply = report_for(handle, prefix, &step.view).await
     };
     let (observation, connection) =
-        observe_and_then(args.from.as_deref(), &args.rules, invocation, depth, args.assets.prefix(), query)?;
+        observe_and_then(args.from.as_deref(), &args.rules, invocation, how, None, prefix, query)?;
     let (health, groups) = (HealthChecks::default(), &args.selection.groups);
     let inspection = Inspection::new(observation, watcher_reply, health, groups, rules(&args.rules))?;
     let listed = list(&inspection, &args.assets, connection.as_ref().filter(|_| !args.once), || None)?;
@@ -102,7 +103,13 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
 }
 
 /// Runs `view --watch` until the user quits.
-fn watch(config: &ConnectConfig, settings: Settings, args: &ViewArgs, out: &mut Out) -> Result<(), Failure> {
+fn watch(config: &ConnectConfig, args: &ViewArgs, out: &mut Out) -> Result<(), Failure> {
+    let settings = Settings {
+        rules: Rules { interval: args.interval, ..rules(&args.rules) },
+        life: AlertRules::default(),
+        monitor: monitor(config.name.clone(), instance()),
+        prefix: args.assets.prefix().to_owned(),
+    };
     let format = args.format;
     let style = out.style();
     let drawn = out.is_drawn_on() && format == ViewFormat::Table;

@@ -1,36 +1,28 @@
 //! Keeps the recording of `metawatch run` from filling the disk, with a size limit and by reopening the file
 //! on SIGHUP.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use crate::shell::files::record::Rotation;
-
 /// The minimum for `--record-max-size`. The current and the rotated recording must each have room for one
 /// poll.
 const BYTES_MIN: f64 = 20_000.0;
 
 /// Installs the SIGHUP handler, which has the recording reopened. Must be called within a tokio runtime.
-pub(super) fn reopen_on_hangup(rotation: &Rotation, is_recording: bool) {
+#[cfg(unix)]
+pub(super) fn reopen_on_hangup(rotation: &crate::shell::files::record::Rotation, is_recording: bool) {
+    use std::io::IsTerminal;
+    use std::sync::atomic::Ordering;
+    use tokio::signal::unix::{SignalKind, signal};
     // Leave SIGHUP unhandled if the watcher runs in a terminal and isn't recording, so that closing the
     // terminal still stops the process.
-    if is_recording || !std::io::IsTerminal::is_terminal(&std::io::stderr()) {
-        set_on_hangup(rotation.reopen.clone());
-    }
-}
-
-fn set_on_hangup(flag: Arc<AtomicBool>) {
-    let set = move || flag.store(true, Ordering::Relaxed);
-    #[cfg(unix)]
-    if let Ok(mut hangups) = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup()) {
+    if (is_recording || !std::io::stderr().is_terminal())
+        && let Ok(mut hangups) = signal(SignalKind::hangup())
+    {
+        let reopen = rotation.reopen.clone();
         tokio::spawn(async move {
             while hangups.recv().await.is_some() {
-                set();
+                reopen.store(true, Ordering::Relaxed);
             }
         });
     }
-    #[cfg(not(unix))]
-    drop(set);
 }
 
 pub(super) fn size(text: &str) -> Result<u64, &'static str> {
