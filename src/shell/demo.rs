@@ -41,7 +41,7 @@ const WIDTH: usize = 80;
 ///
 /// Fails if there is no nats-server, if one does not start, or if nothing is received for 90 s.
 pub(crate) async fn show(keep: bool, out: &mut Out) -> Result<(), Failure> {
-    let style = out.style();
+    let style = out.style;
     let mut demo = Demo::start(out).await?;
     demo.stop_and_start(style).await?;
     demo.kill_the_leader(style).await?;
@@ -107,7 +107,7 @@ struct Demo<'a> {
 
 impl<'a> Demo<'a> {
     async fn start(out: &'a mut Out) -> Result<Self, Failure> {
-        let style = out.style();
+        let style = out.style;
         out.write(&format!(
             "{}\n\nStarting s1, s2, s3 and metawatch …\n",
             style.paint(

@@ -72,10 +72,10 @@ enum CheckFormat {
 }
 
 pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let usual =
-        if out.is_terminal() && args.outfile.is_none() { CheckFormat::Text } else { CheckFormat::Nagios };
-    let format = args.format.unwrap_or(usual);
-    let screen = out.is_terminal().then(|| out.columns());
+    // The width of the terminal, if the report goes there.
+    let screen = out.columns().filter(|_| args.outfile.is_none());
+    let format =
+        args.format.unwrap_or(if screen.is_some() { CheckFormat::Text } else { CheckFormat::Nagios });
     let (report, assets, names, failure) = match check_report(args, format, invocation, screen) {
         Ok((report, assets, names)) => (report, assets, names, None),
         Err(failure) => (
@@ -89,15 +89,15 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
     // between scrapes.
     let whole = !args.selection.problems || format == CheckFormat::Prometheus;
     let report = if whole { report } else { report.only_problems() };
-    let (result, style) = (Report { check: &report, assets: &assets }, out.style());
+    let (result, style) = (Report { check: &report, assets: &assets }, out.style);
     let text = match format {
         CheckFormat::Nagios => nagios::render(result),
-        CheckFormat::Json => json::document(&result, out.is_terminal())?,
+        CheckFormat::Json => json::document(&result, out.is_terminal)?,
         CheckFormat::Prometheus => prometheus::render(result),
-        CheckFormat::Text if out.is_terminal() && args.outfile.is_none() => {
-            folded(&text::render_with_names(result, style, &names), out.columns())
-        }
-        CheckFormat::Text => text::render(result, style),
+        CheckFormat::Text => match screen {
+            Some(columns) => folded(&text::render_with_names(result, style, &names), columns),
+            None => text::render(result, style),
+        },
     };
     match &args.outfile {
         Some(path) => report::write_file(path, &text)?,
@@ -105,7 +105,7 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
     }
     match failure {
         // The report on the terminal already includes the error, so print only the hint.
-        Some(failure) if format == CheckFormat::Text && out.is_terminal() && args.outfile.is_none() => {
+        Some(failure) if format == CheckFormat::Text && screen.is_some() => {
             out.flush()?;
             report::hint(&failure);
             Ok(UNKNOWN)

@@ -45,7 +45,7 @@ enum DoctorFormat {
 pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
     let config = invocation.config()?;
     let watcher = args.run.config(&config, invocation.env)?;
-    let (style, format) = (out.style(), args.format);
+    let (style, format) = (out.style, args.format);
     let mut items = Vec::new();
     let mut write_error = None;
     let mut emit = |item: Item| {
@@ -76,7 +76,7 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
                 + &permission_fixes(&report, &config, &watcher, &examined.unwrap_or_default().users)?
                 + &text::end(&report, style)
         }
-        DoctorFormat::Json => json::document(&report, out.is_terminal())?,
+        DoctorFormat::Json => json::document(&report, out.is_terminal)?,
     };
     out.write(&end)?;
     Ok(report.code)

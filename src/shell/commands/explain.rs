@@ -35,8 +35,8 @@ pub(super) fn run(args: ExplainArgs, out: &mut Out) -> Result<u8, Failure> {
     if let Some(cause) = cause.as_deref().filter(|cause| !entry.covers(cause)) {
         return Err(unknown_cause(entry, cause));
     }
-    let columns = if out.is_terminal() { out.columns().min(COLUMNS_MAX) } else { COLUMNS };
-    out.write(&entry.text(cause.as_deref(), out.style(), columns)).map(|()| 0)
+    let columns = out.columns().map_or(COLUMNS, |columns| columns.min(COLUMNS_MAX));
+    out.write(&entry.text(cause.as_deref(), out.style, columns)).map(|()| 0)
 }
 
 fn list() -> String {

@@ -81,13 +81,11 @@ pub(super) fn run(args: HistoryArgs, invocation: &Invocation<'_>, out: &mut Out)
         let count = reply.left_out;
         report::warn(&format!("the {count} least severe incidents do not fit into the reply: use --since"));
     }
-    let text = match format {
-        LineFormat::Json => json::document(&reply, out.is_terminal())?,
-        LineFormat::Text if reply.incidents.is_empty() && reply.left_out == 0 => {
-            "no incidents recorded\n".to_owned()
-        }
-        LineFormat::Text if out.is_terminal() => folded(&outages(&reply.incidents), out.columns()),
-        LineFormat::Text => outages(&reply.incidents),
+    let text = match (format, out.columns()) {
+        (LineFormat::Json, _) => json::document(&reply, out.is_terminal)?,
+        _ if reply.incidents.is_empty() && reply.left_out == 0 => "no incidents recorded\n".to_owned(),
+        (LineFormat::Text, Some(columns)) => folded(&outages(&reply.incidents), columns),
+        (LineFormat::Text, None) => outages(&reply.incidents),
     };
     out.write(&text).map(|()| 0)
 }

@@ -58,7 +58,7 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
     let config = invocation.config()?;
     let (monitor, prefix) = (monitor(config.name.clone(), instance()), flags.prefix.clone());
     let settings = Settings { rules: Rules::default(), life: AlertRules::default(), monitor, prefix };
-    let screen = out.is_terminal().then(|| out.columns());
+    let screen = out.columns();
     let (list, names) = block_on(async {
         let how = ObserveUntil::UntilSettled { progress: &mut |message| invocation.note(message) };
         let ObservationResult { observation, connection, nats, .. } =
@@ -95,7 +95,7 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
         ImpactFormat::Text => {
             screen.map_or_else(|| list.text(), |columns| folded(&names.apply(&list.text()), columns))
         }
-        ImpactFormat::Json => json::document(&list, out.is_terminal())?,
+        ImpactFormat::Json => json::document(&list, out.is_terminal)?,
     })?;
     Ok(0)
 }

@@ -105,12 +105,12 @@ fn print(reported: ListenEvent<'_>, args: &ListenArgs, out: &mut Out) -> Result<
         (ListenEvent::Alert { subject, raw, event }, LineFormat::Json) => {
             lines::heard_as_json(subject, raw, &event)?
         }
-        (ListenEvent::Alert { event, .. }, LineFormat::Text) => lines::as_text(&event, out.style()),
+        (ListenEvent::Alert { event, .. }, LineFormat::Text) => lines::as_text(&event, out.style),
         (ListenEvent::Missed { at, subject, incident }, LineFormat::Json) => {
             lines::missed_as_json(at, subject, incident)?
         }
         (ListenEvent::Missed { at, incident, .. }, LineFormat::Text) => {
-            lines::missed_as_text(at, incident, out.style())
+            lines::missed_as_text(at, incident, out.style)
         }
         (ListenEvent::Begun { subject, server }, _) => {
             report::note(&format!("listening on {subject} at {server}"));
@@ -124,7 +124,7 @@ fn print(reported: ListenEvent<'_>, args: &ListenArgs, out: &mut Out) -> Result<
         (ListenEvent::Heartbeat(_), _) if !args.heartbeats => return Ok(()),
         (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => json::document(&heartbeat, false)?,
         (ListenEvent::Heartbeat(heartbeat), LineFormat::Text) => {
-            lines::heartbeat_as_text(&heartbeat, out.style())
+            lines::heartbeat_as_text(&heartbeat, out.style)
         }
         (ListenEvent::Unreadable { subject, detail }, _) => {
             report::warn(&format!("cannot read a message on {subject}: {detail}"));

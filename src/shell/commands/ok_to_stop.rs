@@ -134,10 +134,10 @@ pub(super) fn run(args: StopArgs, invocation: &Invocation<'_>, out: &mut Out) ->
         Err(failure) => (GateDecision::cannot_tell(failure.to_string()), Some(failure)),
     };
     let stop_report = StopReport::new(&stop, &decision);
-    out.write(&match args.format {
-        ImpactFormat::Text if out.is_terminal() => stop_report.terminal_text(out.columns()),
-        ImpactFormat::Text => stop_report.text(),
-        ImpactFormat::Json => json::document(&stop_report, out.is_terminal())?,
+    out.write(&match (args.format, out.columns()) {
+        (ImpactFormat::Text, Some(columns)) => stop_report.terminal_text(columns),
+        (ImpactFormat::Text, None) => stop_report.text(),
+        (ImpactFormat::Json, _) => json::document(&stop_report, out.is_terminal)?,
     })?;
     out.flush()?;
     failure.iter().for_each(report::hint);

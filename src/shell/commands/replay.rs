@@ -70,7 +70,7 @@ impl ReplaySink for Printer<'_> {
     fn event(&mut self, event: &Outgoing) -> Result<bool, Failure> {
         let line = match self.format {
             LineFormat::Json => lines::as_json(event)?,
-            LineFormat::Text => lines::as_text(&event.event, self.out.style()),
+            LineFormat::Text => lines::as_text(&event.event, self.out.style),
         };
         self.out.write(&line)?;
         Ok(!self.out.is_closed())

@@ -89,14 +89,11 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
     let report = with_connection(report, connection.as_ref(), &args.assets);
     let shown = if args.selection.problems { Shown::Problems } else { Shown::All };
     match args.format {
-        ViewFormat::Table => {
-            let screen = out.is_terminal().then(|| out.columns());
-            out.write(&table::render(&assessment, &report, shown, out.style(), screen))
-        }
+        ViewFormat::Table => out.write(&table::render(&assessment, &report, shown, out.style, out.columns())),
         ViewFormat::Json => {
             let base = table::document(&assessment, report, shown);
             let document =
-                json::document(&Extended { base, extra_fields: conclusion.assets() }, out.is_terminal())?;
+                json::document(&Extended { base, extra_fields: conclusion.assets() }, out.is_terminal)?;
             out.write(&document)
         }
     }
@@ -111,8 +108,8 @@ fn watch(config: &ConnectConfig, args: &ViewArgs, out: &mut Out) -> Result<(), F
         prefix: args.assets.prefix().to_owned(),
     };
     let format = args.format;
-    let style = out.style();
-    let drawn = out.is_drawn_on() && format == ViewFormat::Table;
+    let style = out.style;
+    let drawn = out.can_draw && format == ViewFormat::Table;
     let selection = &args.selection;
     block_on(async {
         let chosen = ChosenGroups::new(&selection.groups);
@@ -120,7 +117,7 @@ fn watch(config: &ConnectConfig, args: &ViewArgs, out: &mut Out) -> Result<(), F
         if drawn {
             return watch::on_terminal(started, selection.problems, style, leave_signal()).await;
         }
-        let mut print = |status: &SystemStatus, line: Option<Line>| {
+        let print = |status: &SystemStatus, line: Option<Line>| {
             match (format, line) {
                 (ViewFormat::Json, _) if selection.problems => {
                     out.write(&json::document(&status.only_problems(), false)?)?;
@@ -132,6 +129,6 @@ fn watch(config: &ConnectConfig, args: &ViewArgs, out: &mut Out) -> Result<(), F
             out.flush()?;
             Ok(!out.is_closed())
         };
-        watch::in_lines(started, leave_signal(), &mut print).await
+        watch::in_lines(started, leave_signal(), print).await
     })
 }

@@ -1,6 +1,6 @@
 //! Writes data to stdout, and everything else to stderr.
 //!
-//! Reports are already text when they arrive here ([`crate::report`]). Only [`Out`] and the functions in this
+//! Reports are already text when they arrive here ([`crate::present::report`]). Only [`Out`] and the functions in this
 //! module write.
 
 use std::io::{self, IsTerminal, Write};
@@ -23,10 +23,11 @@ const COLUMNS: u16 = 80;
 
 /// Buffered stdout, for data. When its reader goes away, writing ends silently.
 pub(crate) struct Out {
-    stdout: io::BufWriter<Box<dyn Write>>,
-    terminal: bool,
-    drawn_on: bool,
-    style: Style,
+    stdout: io::BufWriter<io::Stdout>,
+    pub(crate) is_terminal: bool,
+    /// Whether stdout is a terminal that supports full-screen drawing, unlike `TERM=dumb`.
+    pub(crate) can_draw: bool,
+    pub(crate) style: Style,
     closed: bool,
 }
 
@@ -34,35 +35,20 @@ impl Out {
     /// Returns the stdout of this process.
     pub(crate) fn stdout(color: ColorWhen, env: &Env) -> Self {
         let stdout = io::stdout();
-        let terminal = stdout.is_terminal();
-        let style = Style::new(colored(color, terminal, env));
-        let drawn_on = terminal && env.variable("TERM") != Some("dumb");
-        Self { terminal, drawn_on, style, stdout: io::BufWriter::new(Box::new(stdout)), closed: false }
+        let is_terminal = stdout.is_terminal();
+        let style = Style::new(colored(color, is_terminal, env));
+        let can_draw = is_terminal && env.variable("TERM") != Some("dumb");
+        Self { is_terminal, can_draw, style, stdout: io::BufWriter::new(stdout), closed: false }
     }
 
-    /// Whether stdout is a terminal.
-    pub(crate) fn is_terminal(&self) -> bool {
-        self.terminal
-    }
-
-    /// Whether stdout is a terminal that supports full-screen drawing, unlike `TERM=dumb`.
-    pub(crate) fn is_drawn_on(&self) -> bool {
-        self.drawn_on
-    }
-
-    /// Returns how to colour the output.
-    pub(crate) fn style(&self) -> Style {
-        self.style
-    }
-
-    /// Returns the width of the terminal, in columns.
-    pub(crate) fn columns(&self) -> usize {
-        terminal_columns()
+    /// Returns the width of the terminal, or `None` if stdout is not a terminal.
+    pub(crate) fn columns(&self) -> Option<usize> {
+        self.is_terminal.then(terminal_columns)
     }
 
     /// Whether the reader has closed stdout.
     pub(crate) fn is_closed(&self) -> bool {
-        self.closed || (!self.terminal && reader_is_gone())
+        self.closed || (!self.is_terminal && reader_is_gone())
     }
 
     /// Writes `text` without adding a newline.
@@ -275,8 +261,6 @@ pub(crate) fn write_file(path: &Path, text: &str) -> Result<(), Failure> {
     let written = replace(&path, text.as_bytes(), 0o644).and_then(|file| file.sync_all());
     written.map_err(|error| failed(&error.to_string()))
 }
-
-// Deprecated module paths, kept for compatibility with release ae79cf5.
 
 #[cfg(test)]
 mod tests {

@@ -7,11 +7,11 @@ mod alerts;
 mod assets;
 mod terminal;
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::{interval, timeout};
 
 use crate::base::failure::Failure;
@@ -174,8 +174,11 @@ impl Observer {
     async fn run(mut self, results: watch::Sender<Seen>) {
         let mut due = self.clock.now();
         while !results.is_closed() {
-            if self.wait_until(due, &results).await {
-                break;
+            // Wait until `due` even after an urgent server event, so that a flood of events can't cause a flood
+            // of polls.
+            tokio::select! {
+                () = results.closed() => break,
+                _ = self.poller.collector.listen_until(due) => {}
             }
             let opened = self.clock.now();
             let (step, trouble) = self.epoch().await;
@@ -195,15 +198,6 @@ impl Observer {
             self.wait_handling_replies(&step, opened, &mut due, &results).await;
         }
         drop(timeout(CLOSE_MAX, self.poller.collector.close()).await);
-    }
-
-    /// Waits until `due`, even after an urgent server event, so that a flood of events can't cause a flood of
-    /// polls. Returns true if the receiver of `results` was dropped.
-    async fn wait_until(&mut self, due: Stamp, results: &watch::Sender<Seen>) -> bool {
-        tokio::select! {
-            () = results.closed() => true,
-            _ = self.poller.collector.listen_until(due) => false,
-        }
     }
 
     async fn wait_handling_replies(
@@ -248,14 +242,14 @@ pub(crate) async fn on_terminal(
     let mut terminal = Terminal::enter(style)?;
     let mut ticks = interval(TICK);
     loop {
-        let size = terminal.size();
-        terminal.draw(viewer.draw(size, clock.now().wall_ns()));
+        let size = terminal::size();
+        terminal.draw(viewer.draw(size, clock.now().wall_ns()), size);
         tokio::select! {
             () = &mut stopped => break,
             input = terminal.input() => match input {
                 TerminalInput::Resized => {}
                 TerminalInput::Gone => break,
-                TerminalInput::Key(key) => match viewer.press(key, terminal.size()) {
+                TerminalInput::Key(key) => match viewer.press(key, terminal::size()) {
                     Reaction::Quit => break,
                     Reaction::Redraw | Reaction::Nothing => {}
                 },
@@ -273,24 +267,16 @@ pub(crate) async fn on_terminal(
         }
     }
     terminal.leave().await;
-    drop(seen);
-    // The polling task exits by itself now that the receiver is dropped.
-    if timeout(CLOSE_MAX, task).await.is_err() {
-        tracing::debug!("the connection could not be closed in time");
-    }
+    stop_polling(seen, task).await;
     Ok(())
 }
 
-/// A callback that receives every status, plus a line of text if the status has changed. It returns false
-/// when the output is closed.
-pub(crate) type Tell<'a> = dyn FnMut(&SystemStatus, Option<Line>) -> Result<bool, Failure> + 'a;
-
-/// Passes each status to `emit`, for output without a terminal, until the output is closed or `stopped`
-/// completes.
+/// Passes each status to `emit`, for output without a terminal, with a line of text if the status has changed.
+/// Runs until `stopped` completes, or until `emit` returns false because the output is closed.
 pub(crate) async fn in_lines(
     (observer, first): (Observer, Seen),
     stopped: impl Future<Output = ()>,
-    emit: &mut Tell<'_>,
+    mut emit: impl FnMut(&SystemStatus, Option<Line>) -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
     tokio::pin!(stopped);
     let mut printed = None;
@@ -313,9 +299,14 @@ pub(crate) async fn in_lines(
             changed = seen.changed() => if changed.is_err() { break },
         }
     }
+    stop_polling(seen, task).await;
+    Ok(())
+}
+
+/// Waits for the polling task, which exits by itself once the receiver is dropped.
+async fn stop_polling(seen: watch::Receiver<Seen>, task: JoinHandle<()>) {
     drop(seen);
     if timeout(CLOSE_MAX, task).await.is_err() {
         tracing::debug!("the connection could not be closed in time");
     }
-    Ok(())
 }

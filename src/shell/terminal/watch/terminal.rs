@@ -4,15 +4,14 @@
 //! thread; frames that it does not accept are left out.
 
 use std::io::{self, Write};
-use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use crossterm::event::{Event, KeyCode, KeyEventKind, KeyModifiers, read};
 use crossterm::terminal::{
     BeginSynchronizedUpdate, Clear, ClearType, DisableLineWrap, EnableLineWrap, EndSynchronizedUpdate,
-    EnterAlternateScreen, LeaveAlternateScreen, disable_raw_mode, enable_raw_mode, size,
+    EnterAlternateScreen, LeaveAlternateScreen, disable_raw_mode, enable_raw_mode,
 };
 use crossterm::{cursor, queue};
 use tokio::sync::{mpsc, oneshot};
@@ -48,9 +47,8 @@ struct Frame {
 
 /// A terminal in full-screen mode. Its original state is restored on exit, even after a panic.
 pub(super) struct Terminal {
-    size: Size,
     inputs: mpsc::Receiver<Event>,
-    frames: Option<SyncSender<Frame>>,
+    frames: SyncSender<Frame>,
     /// Ready when the drawing thread has ended.
     ended: oneshot::Receiver<()>,
 }
@@ -74,25 +72,13 @@ impl Terminal {
             over.send(()).ok();
         };
         thread("screen").spawn(drawing).map_err(failed)?;
-        Ok(Self { size: size_of_terminal(), inputs, frames: Some(frames), ended })
-    }
-
-    /// Returns the size of the terminal. It is queried each time, because a resize event may arrive too early
-    /// or be lost.
-    pub(super) fn size(&mut self) -> Size {
-        self.size = size_of_terminal();
-        self.size
+        Ok(Self { inputs, frames, ended })
     }
 
     /// Queues a frame for drawing. The frame is dropped if the previous one is still queued.
-    pub(super) fn draw(&self, lines: Vec<Line>) {
-        if let Some(frames) = &self.frames {
-            match frames.try_send(Frame { lines, size: self.size }) {
-                // Dropping a frame is fine, because the next one replaces it. `ended` reports a closed
-                // terminal.
-                Ok(()) | Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {}
-            }
-        }
+    pub(super) fn draw(&self, lines: Vec<Line>, size: Size) {
+        // Dropping a frame is fine, because the next one replaces it. `ended` reports a closed terminal.
+        self.frames.try_send(Frame { lines, size }).ok();
     }
 
     /// Returns the next input.
@@ -113,10 +99,10 @@ impl Terminal {
     }
 
     /// Restores the terminal.
-    pub(super) async fn leave(mut self) {
-        drop(self.frames.take());
+    pub(super) async fn leave(self) {
+        drop(self.frames);
         // If the terminal is blocked, stop waiting and leave it unrestored.
-        drop(timeout(LEAVE_MAX, &mut self.ended).await);
+        drop(timeout(LEAVE_MAX, self.ended).await);
     }
 }
 
@@ -156,8 +142,10 @@ fn key(event: &Event) -> Option<Key> {
     })
 }
 
-fn size_of_terminal() -> Size {
-    let (columns, rows) = size().unwrap_or((80, 24));
+/// Returns the size of the terminal. It is queried each time, because a resize event may arrive too early or be
+/// lost.
+pub(super) fn size() -> Size {
+    let (columns, rows) = crossterm::terminal::size().unwrap_or((80, 24));
     Size { columns: columns.into(), rows: rows.into() }
 }
 
@@ -262,12 +250,9 @@ fn restore() {
 
 /// Restores the terminal before a panic prints its message, so that the message can be read.
 fn restore_on_panic() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        let before = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |panic| {
-            restore();
-            before(panic);
-        }));
-    });
+    let before = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        restore();
+        before(panic);
+    }));
 }
