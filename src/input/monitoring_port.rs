@@ -109,8 +109,8 @@ impl<'a> Report<'a> {
     fn evaluate(&self, new_player: &dyn Fn(Source) -> Player) -> Status {
         let Some(reply) = self.as_leader() else { return Status::Unknown };
         let mut player = new_player(Source::LeaderViews { absent: self.absent().collect() });
-        let step = player.play(&RecordedEpoch { replies: vec![&reply], ..RecordedEpoch::of_replies() });
-        Assessment::new(&step, player.pipeline().alert_table()).status
+        let step = player.play(&RecordedEpoch { replies: vec![&reply], ..RecordedEpoch::default() });
+        Assessment::new(&step, player.pipeline.alert_table()).status
     }
 
     /// Converts the meta leader's `/jsz` response into the equivalent NATS `JSZ` reply. Returns `None` for
@@ -144,8 +144,8 @@ impl<'a> Report<'a> {
 pub(super) struct LatestResponses {
     /// The leaders' responses, converted to `JSZ` replies.
     pub(super) leaders: Vec<Box<RawValue>>,
-    /// The domains and names of the peers that didn't respond to `nats server report jetstream`.
-    absent: BTreeSet<(Name, Name)>,
+    /// Names the peers that didn't respond to `nats server report jetstream`.
+    pub(super) source: Source,
     /// For each domain, text describing the peers that don't follow any server in `leaders`.
     dissenters: BTreeMap<Name, String>,
     /// Whether we had to choose between views of the same meta group without timestamps to show which is
@@ -192,15 +192,11 @@ impl LatestResponses {
         let worst = selection::worst_of_each_group(leaders.clone(), &status);
         let has_unordered_views = worst.len() < leaders.len();
         Ok(Self {
-            absent: worst.iter().flat_map(|report| report.absent()).collect(),
+            source: Source::LeaderViews { absent: worst.iter().flat_map(|report| report.absent()).collect() },
             leaders: worst.into_iter().filter_map(Report::as_leader).collect(),
             dissenters,
             has_unordered_views,
         })
-    }
-
-    pub(super) fn source(&self) -> Source {
-        Source::LeaderViews { absent: self.absent.clone() }
     }
 
     /// Adds what a reader must know about the responses that were left out.

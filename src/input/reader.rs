@@ -46,33 +46,19 @@ pub(crate) enum Content {
     Replies(Vec<Box<RawValue>>),
 }
 
-/// The result of a replay.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Replayed {
-    /// The number of epochs that were replayed.
-    pub(crate) epochs: u64,
-    /// How many lines could not be read.
-    pub(crate) bad_lines: u64,
-    /// The number of alert events that the replay produced.
-    pub(crate) events: u64,
-}
-
-/// Receives the results while a replay runs.
-pub(crate) trait ReplaySink {
+/// Receives the events while a replay runs.
+pub(crate) trait EventSink {
     /// Handles an event. Returns `false` to stop the replay, for example because the output was closed.
     fn event(&mut self, event: &Outgoing) -> Result<bool, Failure>;
-    /// Handles a line that could not be read.
-    fn bad_line(&mut self, message: &str);
     /// Called after each batch of input, before a read that may block.
     fn pause(&mut self) -> Result<(), Failure>;
 }
 
 /// What a file is read for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum Purpose<'a> {
     /// The file is replayed to produce alert events. In a recording, replies outside an epoch are skipped,
     /// because they have no poll time.
-    Events,
+    Events(&'a mut dyn EventSink),
     Verdict,
 }
 
@@ -80,18 +66,22 @@ pub(crate) enum Purpose {
 pub(crate) struct PlaybackResult {
     pub(crate) step: Step,
     pub(crate) player: Player,
-    pub(crate) counts: Replayed,
+    /// How many lines could not be read.
+    pub(crate) bad_lines: u64,
+    /// How many events were passed to the [`EventSink`].
+    pub(crate) events: u64,
 }
 
 pub(crate) struct InputReader<'a> {
     name: String,
     /// The current time, for input that has none of its own.
     now_ns: i64,
-    purpose: Purpose,
+    purpose: Purpose<'a>,
     settings: Settings,
-    interval: Option<Duration>,
+    /// The poll interval. Unless it is set beforehand, it comes from the recording.
+    pub(crate) interval: Option<Duration>,
     pub(crate) planned_grace: Option<Duration>,
-    sink: &'a mut dyn ReplaySink,
+    warn: &'a mut dyn FnMut(&str),
     /// Whether the sink wants no more events.
     is_closed: bool,
     /// Whether the input is a recording, which is the case if its first readable value is an epoch.
@@ -113,24 +103,22 @@ pub(crate) struct InputReader<'a> {
 }
 
 impl<'a> InputReader<'a> {
-    /// Creates a reader for the file that messages call `name`. `interval` overrides the poll interval in the
-    /// recording.
+    /// Creates a reader for the file that messages call `name`. `warn` is told about unreadable lines.
     pub(crate) fn new(
         name: String,
         now_ns: i64,
-        purpose: Purpose,
+        purpose: Purpose<'a>,
         settings: Settings,
-        interval: Option<Duration>,
-        sink: &'a mut dyn ReplaySink,
+        warn: &'a mut dyn FnMut(&str),
     ) -> Self {
         Self {
             name,
             now_ns,
             purpose,
             settings,
-            interval,
+            interval: None,
             planned_grace: None,
-            sink,
+            warn,
             is_closed: false,
             is_recording: None,
             held: Vec::new(),
@@ -149,14 +137,12 @@ impl<'a> InputReader<'a> {
     pub(crate) fn read(mut self, content: Content) -> Result<PlaybackResult, Failure> {
         let mut remarks = Vec::new();
         match content {
-            Content::Text(text) if self.purpose == Purpose::Verdict => {
-                remarks = self.read_paste_or_json(text)?
-            }
+            Content::Text(text) if self.wants_verdict() => remarks = self.read_paste_or_json(text)?,
             Content::Text(text) => self.read_text(text)?,
             Content::Replies(replies) => self.play_as_one_epoch(&replies)?,
         }
         let responses = self.play_port_responses()?;
-        self.bad_lines.end(&self.name, &mut |message| self.sink.bad_line(message));
+        self.bad_lines.end(&self.name, self.warn);
         let Some((mut step, player)) = self.last.take().zip(self.player.take()) else {
             if self.is_over_paste_limit {
                 return Err(pasted::too_large(&self.name));
@@ -169,7 +155,7 @@ impl<'a> InputReader<'a> {
             .any(|finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect));
         match responses {
             Some(responses) => responses.add_remarks(&mut step),
-            None if player.epochs() == 1 && is_open => {
+            None if player.epochs == 1 && is_open => {
                 step.remark(RemarkKind::Caveat, SNAPSHOT_CAVEAT.to_owned())
             }
             None => {}
@@ -188,9 +174,7 @@ impl<'a> InputReader<'a> {
             );
             step.remark(RemarkKind::Caveat, text);
         }
-        let counts =
-            Replayed { epochs: player.epochs(), bad_lines: self.bad_lines.count, events: self.events };
-        Ok(PlaybackResult { step, player, counts })
+        Ok(PlaybackResult { step, player, bad_lines: self.bad_lines.count, events: self.events })
     }
 
     /// Reads the input as pasted text if possible, and as JSON otherwise. Returns any warnings and notes
@@ -228,7 +212,7 @@ impl<'a> InputReader<'a> {
                     "has a line or value over the limit of {limit} MiB, at line {line}"
                 )));
             }
-            let (mut items, mut start) = (buffer.items(), 0);
+            let (mut items, mut start) = (recording::items(&buffer.text, buffer.line), 0);
             while skipped_values <= SKIPPED_MAX
                 && let Some(found) = items.next_value(buffer.is_last)
             {
@@ -236,7 +220,7 @@ impl<'a> InputReader<'a> {
                 if self.handle_object(found)? {
                     (useful_line, skipped_values) = (items.line, 0);
                 } else {
-                    self.has_skipped_outage |= pasted::may_show_outage(&buffer.bytes()[start..items.at]);
+                    self.has_skipped_outage |= pasted::may_show_outage(&buffer.text[start..items.at]);
                 }
                 start = items.at;
             }
@@ -248,9 +232,11 @@ impl<'a> InputReader<'a> {
                 )));
             }
             buffer.advance(at, line);
-            self.sink.pause()?;
+            if let Purpose::Events(sink) = &mut self.purpose {
+                sink.pause()?;
+            }
         }
-        let has_only_replies = self.purpose == Purpose::Verdict && self.is_recording == Some(false);
+        let has_only_replies = self.wants_verdict() && self.is_recording == Some(false);
         if has_only_replies
             && self.player.is_none()
             && self.held.iter().all(|reply| is_of_other_endpoint(reply))
@@ -293,7 +279,7 @@ impl<'a> InputReader<'a> {
         match item_of(value, line) {
             Ok(Item::Epoch(epoch)) => self.handle_epoch(&epoch, value)?,
             Ok(Item::Jsz(_) | Item::Statsz(_)) => {
-                if *self.is_recording.get_or_insert(false) && self.purpose == Purpose::Events {
+                if *self.is_recording.get_or_insert(false) && !self.wants_verdict() {
                     return Ok(Some(
                         "a server reply outside a recorded poll; use `metawatch check --from` instead"
                             .to_owned(),
@@ -345,8 +331,8 @@ impl<'a> InputReader<'a> {
         without_other_endpoints(&held)
             .filter_map(|value| item_of(value, 1).ok())
             .for_each(|item| epochs.add(item));
-        let mut epochs = epochs.into_vec();
-        if self.purpose == Purpose::Verdict && self.is_recording == Some(false) {
+        let mut epochs = epochs.epochs;
+        if self.wants_verdict() && self.is_recording == Some(false) {
             // Sort the epochs by time, because an email has its newest part at the top. Date each epoch by
             // its earliest reply. Otherwise, a server whose clock ran ahead before it failed could make an
             // old, healthy epoch sort last.
@@ -370,7 +356,7 @@ impl<'a> InputReader<'a> {
         }
         let new_player = |source| self.new_player(source);
         let responses = LatestResponses::new(&self.port_responses, &self.name, &new_player)?;
-        self.player = Some(new_player(responses.source()));
+        self.player = Some(new_player(responses.source.clone()));
         self.play_as_one_epoch(&responses.leaders)?;
         Ok(Some(responses))
     }
@@ -380,35 +366,41 @@ impl<'a> InputReader<'a> {
     fn play_as_one_epoch(&mut self, replies: &[Box<RawValue>]) -> Result<(), Failure> {
         self.play(&RecordedEpoch {
             replies: replies.iter().map(AsRef::as_ref).collect(),
-            ..RecordedEpoch::of_replies()
+            ..RecordedEpoch::default()
         })
     }
 
     fn new_player(&self, source: Source) -> Player {
-        Player::new(self.settings.clone(), self.interval, self.now_ns)
-            .with_planned_grace(self.planned_grace)
-            .reading(source)
+        let mut player = Player::new(self.settings.clone(), self.interval, self.now_ns);
+        player.pipeline.planned_grace = self.planned_grace;
+        player.pipeline.source = source;
+        player
     }
 
     fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Result<(), Failure> {
         peer_limit::check_replies(&epoch.replies, &self.name)?;
-        let has_saved_replies = self.purpose == Purpose::Verdict && self.is_recording != Some(true);
+        let has_saved_replies = self.wants_verdict() && self.is_recording != Some(true);
         let source = if has_saved_replies { Source::SavedReplies } else { Source::Polls };
         let player = self.player.take().unwrap_or_else(|| self.new_player(source));
         let step = self.last.insert(self.player.insert(player).play(epoch));
         // The view also has the peers that are remembered from earlier polls.
         peer_limit::check(step.view.groups.iter().map(|group| group.peers.len()).sum(), &self.name)?;
+        let Purpose::Events(sink) = &mut self.purpose else { return Ok(()) };
         for event in &step.events {
             if !self.is_closed {
                 self.events += 1;
-                self.is_closed = !self.sink.event(event)?;
+                self.is_closed = !sink.event(event)?;
             }
         }
         Ok(())
     }
 
     fn report_unreadable(&mut self, what: impl Display) {
-        self.bad_lines.tell(&format!("{}, {what}", self.name), &mut |message| self.sink.bad_line(message));
+        self.bad_lines.tell(&format!("{}, {what}", self.name), self.warn);
+    }
+
+    fn wants_verdict(&self) -> bool {
+        matches!(self.purpose, Purpose::Verdict)
     }
 
     fn input_error(&self, why: impl Display) -> Failure {

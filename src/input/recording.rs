@@ -34,7 +34,7 @@ const MILLIS_MAX: u64 = 24 * 60 * 60 * 1_000;
 const EPOCH_MAX: u64 = 1 << 48;
 
 /// One epoch of a recording. Unknown fields are ignored.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct RecordedEpoch<'a> {
     /// The version of the format.
     #[serde(default)]

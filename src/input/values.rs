@@ -8,7 +8,6 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use crate::base::stamp::parse_wall_ns;
-use crate::input::recording::{Items, items};
 
 /// The longest line or value, in bytes: a little more than the largest poll that a recording can contain.
 pub(crate) const VALUE_BYTES_MAX: usize = crate::observe::epoch::BYTES_MAX + (8 << 20);
@@ -16,7 +15,7 @@ pub(crate) const VALUE_BYTES_MAX: usize = crate::observe::epoch::BYTES_MAX + (8 
 /// A sliding window over the input, which always ends at a line boundary.
 pub(super) struct ReadBuffer {
     source: BufReader<Box<dyn Read>>,
-    text: Vec<u8>,
+    pub(super) text: Vec<u8>,
     /// The line number at the start of the buffer.
     pub(super) line: u64,
     /// Whether the end of the input has been reached.
@@ -47,14 +46,6 @@ impl ReadBuffer {
         self.source.by_ref().take(wanted as u64).read_to_end(&mut self.text)?;
         let rest = self.source.by_ref().take(VALUE_BYTES_MAX as u64).read_until(b'\n', &mut self.text)?;
         Ok(rest < VALUE_BYTES_MAX)
-    }
-
-    pub(super) fn items(&self) -> Items<'_> {
-        items(&self.text, self.line)
-    }
-
-    pub(super) fn bytes(&self) -> &[u8] {
-        &self.text
     }
 
     /// Discards `bytes` bytes from the front of the buffer. `line` is the line number at which the rest

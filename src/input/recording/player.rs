@@ -73,7 +73,7 @@ type ReplyTimes<'a> = BTreeMap<(bool, Cow<'a, str>), i64>;
 /// per request.
 #[derive(Debug, Default)]
 pub(crate) struct RecordedEpochs<'a> {
-    epochs: Vec<RecordedEpoch<'a>>,
+    pub(crate) epochs: Vec<RecordedEpoch<'a>>,
     /// The senders and times of the last epoch's replies; `None` unless that epoch was assembled from
     /// individually saved replies.
     reply_times: Option<ReplyTimes<'a>>,
@@ -116,7 +116,7 @@ impl<'a> RecordedEpochs<'a> {
     /// moved to the new epoch if their timestamps are close to `at`. This happens when a server misses one
     /// request and is the first to respond to the next.
     fn begin(&mut self, at: Option<i64>) {
-        let (mut epoch, mut reply_times) = (RecordedEpoch::of_replies(), ReplyTimes::new());
+        let (mut epoch, mut reply_times) = (RecordedEpoch::default(), ReplyTimes::new());
         if let (Some(_), Some(last), Some(at)) = (&self.reply_times, self.epochs.last_mut(), at) {
             while let Some(reply) = last.replies.last().copied()
                 && let Some((name, sent)) = sender(reply)
@@ -130,38 +130,10 @@ impl<'a> RecordedEpochs<'a> {
         self.epochs.push(epoch);
         self.reply_times = Some(reply_times);
     }
-
-    /// Returns the epochs.
-    pub(crate) fn into_vec(self) -> Vec<RecordedEpoch<'a>> {
-        self.epochs
-    }
 }
 
-impl RecordedEpoch<'_> {
-    /// Returns an empty epoch, to hold server replies that were saved without one.
-    pub(crate) fn of_replies() -> Self {
-        Self {
-            v: 1,
-            epoch: 0,
-            opened: Cow::Borrowed(""),
-            elapsed_ms: 0,
-            interval_ms: None,
-            ended: None,
-            connected_to: None,
-            replies: Vec::new(),
-            statsz: None,
-            own_statsz: Vec::new(),
-            events: Vec::new(),
-        }
-    }
-}
-
-/// Returns the poll interval: the recorded value, or else the median spacing of the first epochs, which is at
-/// least one second.
+/// Estimates the poll interval as the median spacing of the first epochs, which is at least one second.
 pub(crate) fn interval(epochs: &[RecordedEpoch<'_>]) -> Option<Duration> {
-    if let Some(millis) = epochs.iter().find_map(|epoch| epoch.interval_ms) {
-        return Some(Duration::from_millis(millis));
-    }
     let sampled = epochs.iter().take(SAMPLED_EPOCHS);
     let opened: Vec<i64> = sampled.filter_map(|epoch| epoch.opened_ns().or_else(|| latest(epoch))).collect();
     median_spacing(&opened)
@@ -169,7 +141,7 @@ pub(crate) fn interval(epochs: &[RecordedEpoch<'_>]) -> Option<Duration> {
 
 /// Returns the median time between consecutive timestamps, but at least one second. Returns `None` for fewer
 /// than two timestamps.
-pub(crate) fn median_spacing(opened: &[i64]) -> Option<Duration> {
+fn median_spacing(opened: &[i64]) -> Option<Duration> {
     let neighbours = opened.iter().zip(opened.iter().skip(1));
     let mut spacings: Vec<u64> =
         neighbours.filter_map(|(one, next)| u64::try_from(next.saturating_sub(*one)).ok()).collect();
@@ -181,9 +153,10 @@ pub(crate) fn median_spacing(opened: &[i64]) -> Option<Duration> {
 /// Plays recorded epochs into a pipeline, using their recorded times as the clock.
 #[derive(Debug)]
 pub(crate) struct Player {
-    pipeline: Pipeline,
+    pub(crate) pipeline: Pipeline,
     clock: RecordingClock,
-    epochs: u64,
+    /// How many epochs were played.
+    pub(crate) epochs: u64,
     next_number: u64,
     /// The arrival time to assume for replies that have no timestamp, in nanoseconds since 1970.
     seen_ns: i64,
@@ -212,27 +185,6 @@ impl Player {
             seen_ns,
             pending_follow_ups: None,
         }
-    }
-
-    pub(crate) fn with_planned_grace(mut self, grace: Option<Duration>) -> Self {
-        self.pipeline.planned_grace = grace;
-        self
-    }
-
-    /// Tells the checks where the replies come from.
-    pub(crate) fn reading(mut self, source: crate::decide::check::source::Source) -> Self {
-        self.pipeline.source = source;
-        self
-    }
-
-    /// Returns the pipeline in its state after the last epoch.
-    pub(crate) fn pipeline(&self) -> &Pipeline {
-        &self.pipeline
-    }
-
-    /// Returns how many epochs were played.
-    pub(crate) fn epochs(&self) -> u64 {
-        self.epochs
     }
 
     /// Plays the replies to diagnostic requests that were recorded with `epoch`, and then the epoch itself.
@@ -342,7 +294,7 @@ mod tests {
         });
         let (text, mut epochs) = (text.concat(), RecordedEpochs::default());
         crate::input::recording::items(text.as_bytes(), 1).flatten().for_each(|item| epochs.add(item));
-        let epochs = epochs.into_vec();
+        let epochs = epochs.epochs;
         assert_eq!(epochs.iter().map(|epoch| epoch.replies.len()).collect::<Vec<_>>(), [3, 1, 2]);
         assert_eq!(interval(&epochs), Some(Duration::from_secs(5)));
     }

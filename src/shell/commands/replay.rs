@@ -8,12 +8,13 @@ use clap::Args;
 use super::Invocation;
 use super::settings::{life, monitor, rules};
 use crate::base::failure::Failure;
-use crate::input::reader::ReplaySink;
+use crate::input::reader::{EventSink, InputReader, Purpose};
 use crate::pipeline::Settings;
 use crate::present::report::lines;
 use crate::publish::event::Outgoing;
 use crate::shell::cli::{LifeFlags, LineFormat, PlannedFlags, RuleFlags, values};
-use crate::shell::files::offline::replay;
+use crate::shell::clock::Clock;
+use crate::shell::files::unpack;
 use crate::shell::terminal::report::{self, Out};
 
 /// The flags of `metawatch replay`.
@@ -45,15 +46,20 @@ pub(super) fn run(args: &ReplayArgs, invocation: &Invocation<'_>, out: &mut Out)
         monitor: monitor(invocation.name(), "replay"),
         prefix: args.life.prefix.clone(),
     };
-    let mut printer = Printer { out, format: args.format };
-    let done = replay(&args.file, settings, args.interval, args.planned.grace(), &mut printer)?;
+    let (name, content) = unpack::open(&args.file)?;
+    let (printer, warn) = (&mut Printer { out, format: args.format }, &mut report::warn);
+    let mut reader =
+        InputReader::new(name, Clock::new().now().wall_ns(), Purpose::Events(printer), settings, warn);
+    reader.interval = args.interval;
+    reader.planned_grace = args.planned.grace();
+    let done = reader.read(content)?;
     out.flush()?;
-    if !invocation.quiet && !out.is_closed() {
+    if !out.is_closed() {
         let count =
             |count: u64, one: &str| if count == 1 { format!("1 {one}") } else { format!("{count} {one}s") };
-        report::note(&format!(
+        invocation.note(&format!(
             "{}, {}, {}",
-            count(done.epochs, "poll"),
+            count(done.player.epochs, "poll"),
             count(done.bad_lines, "unreadable line"),
             count(done.events, "event")
         ));
@@ -66,7 +72,7 @@ struct Printer<'a> {
     format: LineFormat,
 }
 
-impl ReplaySink for Printer<'_> {
+impl EventSink for Printer<'_> {
     fn event(&mut self, event: &Outgoing) -> Result<bool, Failure> {
         let line = match self.format {
             LineFormat::Json => lines::as_json(event)?,
@@ -74,10 +80,6 @@ impl ReplaySink for Printer<'_> {
         };
         self.out.write(&line)?;
         Ok(!self.out.is_closed())
-    }
-
-    fn bad_line(&mut self, message: &str) {
-        report::warn(message);
     }
 
     fn pause(&mut self) -> Result<(), Failure> {

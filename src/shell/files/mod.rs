@@ -6,4 +6,4 @@ pub(crate) mod state_file;
 #[cfg(feature = "cli")]
 pub(crate) mod offline;
 #[cfg(feature = "cli")]
-mod unpack;
+pub(crate) mod unpack;

@@ -33,24 +33,15 @@ const RATIO_MAX: u64 = 250;
 /// Input that unpacks to at most this size is exempt from [`RATIO_MAX`].
 const RATIO_EXEMPT_BYTES: u64 = 256 << 10;
 
-/// Returns the name by which messages refer to a file, or to stdin for `-`.
-pub(super) fn name_of(path: &Path) -> String {
-    if path == Path::new("-") { "stdin".to_owned() } else { path.display().to_string() }
-}
-
-/// Opens a file, or stdin for `-`. `name` is its name for messages.
-pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
-    let mut packed: Box<dyn Read> = if path == Path::new("-") {
-        Box::new(io::stdin().lock())
-    } else {
-        Box::new(File::open(path).map_err(|error| unreadable(name, &error))?)
-    };
+/// Opens a file, or stdin for `-`. Also returns the name by which messages refer to it.
+pub(crate) fn open(path: &Path) -> Result<(String, Content), Failure> {
+    let is_stdin = path == Path::new("-");
+    let name = if is_stdin { "stdin".to_owned() } else { path.display().to_string() };
+    let failed = |error| unreadable(&name, &error);
+    let mut packed: Box<dyn Read> =
+        if is_stdin { Box::new(io::stdin().lock()) } else { Box::new(File::open(path).map_err(failed)?) };
     let mut head = Vec::with_capacity(MAGIC_BYTES);
-    packed
-        .by_ref()
-        .take(MAGIC_BYTES as u64)
-        .read_to_end(&mut head)
-        .map_err(|error| unreadable(name, &error))?;
+    packed.by_ref().take(MAGIC_BYTES as u64).read_to_end(&mut head).map_err(failed)?;
     let other = UNSUPPORTED_FORMATS.iter().find(|(begin, _, _)| head.starts_with(begin));
     if let Some((_, what, command)) = other {
         return Err(Failure::new(
@@ -63,7 +54,7 @@ pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
     let is_zip = ZIP.iter().any(|begin| head.starts_with(begin));
     let mut whole: Box<dyn Read> = Box::new(Cursor::new(head).chain(packed));
     if is_zip {
-        return archive::replies(whole, name).map(Content::Replies);
+        return archive::replies(whole, &name).map(|replies| (name, Content::Replies(replies)));
     }
     if is_gzip {
         whole = Box::new(Gzip {
@@ -71,7 +62,7 @@ pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
             unpacked: 0,
         });
     }
-    Ok(Content::Text(Box::new(as_utf8(whole))))
+    Ok((name, Content::Text(Box::new(as_utf8(whole)))))
 }
 
 /// A gzip reader that enforces [`RATIO_MAX`], and mentions gzip in its errors because the decoder doesn't.

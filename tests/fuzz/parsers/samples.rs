@@ -109,8 +109,8 @@ fn eventful() -> impl Iterator<Item = (Step, ReplicatedState)> {
     let mut player = Player::new(settings(), None, 0);
     epochs().filter_map(move |epoch| {
         let step = Some(player.play(&epoch)).filter(|step| !step.events.is_empty())?;
-        let mut state = player.pipeline().replicated_state(step.events.iter());
-        state.history = Some(player.pipeline().saved_history(step.view.epoch.closed));
+        let mut state = player.pipeline.replicated_state(step.events.iter());
+        state.history = Some(player.pipeline.saved_history(step.view.epoch.closed));
         Some((step, state))
     })
 }
