@@ -16,15 +16,6 @@ use crate::base::name::printable;
 use crate::decide::advice::{shell_quoted, single_quoted};
 use crate::present::text::style::wrapped;
 
-/// Where the permissions of users are configured.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Users {
-    /// In the server configuration.
-    Configured,
-    /// In JWTs, managed with nsc.
-    Jwt(JwtUser),
-}
-
 /// The identity of a JWT user, for `nsc` commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct JwtUser {
@@ -45,34 +36,34 @@ pub(crate) struct PermissionFix<'a> {
 }
 
 impl PermissionFix<'_> {
-    /// Returns the instructions, followed by a configuration block or `nsc` commands.
-    pub(crate) fn text(&self, users: &Users) -> String {
+    /// Returns the instructions, followed by a configuration block, or by `nsc` commands for a JWT user.
+    pub(crate) fn text(&self, jwt_user: Option<&JwtUser>) -> String {
         let whose = match self.connection {
             Connection::Watching => "the monitoring user",
             Connection::Alerts => "the user that publishes alerts",
         };
-        let step = match (users, self.info) {
-            (Users::Configured, Some(_)) => {
+        let step = match (jwt_user, self.info) {
+            (None, Some(_)) => {
                 "This block contains the user's current permissions plus the missing ones. Replace the \
                  user's permissions with it, and run nats-server -t -c FILE before you reload."
             }
-            (Users::Configured, None) => {
+            (None, None) => {
                 "The server does not report the user's current permissions. Add these subjects to the \
                  user's allow lists, and keep every existing entry. Where the user has only a deny list, \
                  narrow that instead. Run nats-server -t -c FILE before you reload."
             }
-            (Users::Jwt(_), Some(_)) => {
+            (Some(_), Some(_)) => {
                 "These commands only add permissions. Use the new credentials file afterwards."
             }
-            (Users::Jwt(_), None) => {
+            (Some(_), None) => {
                 "Run nsc describe user first: where the user has only a deny list, narrow that instead, \
                  because a new allow list denies everything else. Use the new credentials file afterwards."
             }
         };
         let instructions = format!("Permissions for {whose}. {step}{}", self.denials());
-        let change = match users {
-            Users::Configured => self.block(),
-            Users::Jwt(user) => {
+        let change = match jwt_user {
+            None => self.block(),
+            Some(user) => {
                 format!(
                     "# An older nsc needs the name of the account in place of its key.\n{}",
                     self.commands(user)

@@ -3,6 +3,7 @@
 use super::user_info::{USER_INFO, UserInfo};
 use super::{Connection, Grant, Item, Operation, Outcome};
 use crate::base::name::printable;
+use Importance::{Optional, Useful, Vital};
 
 /// The inbox prefix that the users in our example configurations may subscribe to.
 pub(crate) const SHIPPED_INBOX: &str = "_METAWATCH";
@@ -68,76 +69,62 @@ pub(crate) fn trace_only(destination: &str) -> [(&'static str, String); 2] {
     [("Nats-Trace-Dest", destination.to_owned()), ("Nats-Trace-Only", "true".to_owned())]
 }
 
-/// Whether a server of this version supports trace-only messages. Older servers would deliver them.
-pub(crate) fn knows_traces(version: &str) -> bool {
-    crate::observe::wire::version::has_message_tracing(version)
-}
-
 /// Returns the permissions for the polling connection, in the order in which they are used.
 pub(crate) fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Right> {
-    let request = |granted: &str, tried: String| (Trial::Request, granted.to_owned(), tried);
-    let subscribe = |subject: String| (Trial::Subscribe, subject.clone(), subject);
     let own = |what: &str| format!("$SYS.REQ.SERVER.{server_id}.{what}");
     let at = |last: &str| format!("$SYS.REQ.SERVER.{last}");
-    let inbox = (Trial::Subscribe, format!("{inbox_prefix}.>"), format!("{inbox_prefix}.doctor"));
     let others = format!("{prefix}.watcher.*");
     let announcement = (Trial::Undelivered, others.clone(), format!("{prefix}.watcher.doctor"));
     [
-        (Importance::Vital, inbox, "metawatch cannot receive responses"),
-        (Importance::Vital, request(&at("PING.JSZ"), at("PING.JSZ")), "metawatch cannot poll the servers"),
+        (Vital, inbox(inbox_prefix), "metawatch cannot receive responses"),
+        (Vital, request(&at("PING.JSZ"), at("PING.JSZ")), "metawatch cannot poll the servers"),
         (
-            Importance::Useful,
+            Useful,
             request(&at("PING.STATSZ"), at("PING.STATSZ")),
             "a hung disk pages nobody, a crash is critical after about 5 s instead of 3 s, and the loss of a \
              leader is noticed later",
         ),
         (
-            Importance::Useful,
+            Useful,
             request(&at("*.STATSZ"), own("STATSZ")),
             "metawatch check takes longer to learn how many servers there are",
         ),
         (
-            Importance::Useful,
+            Useful,
             request(&at("*.HEALTHZ"), own("HEALTHZ")),
             "a replica that cannot write is not detected, and servers are not asked for the cause of an \
              alert",
         ),
         (
-            Importance::Useful,
+            Useful,
             request(&at("PING.RAFTZ"), at("PING.RAFTZ")),
             "peers are not asked for the cause of an alert, and before 2.15, ok-to-stop cannot count voters",
         ),
         (
-            Importance::Useful,
+            Useful,
             subscribe("$SYS.SERVER.*.SHUTDOWN".to_owned()),
             "a stop is noticed at the next poll instead of immediately",
         ),
         (
-            Importance::Useful,
+            Useful,
             subscribe("$SYS.SERVER.*.LAMEDUCK".to_owned()),
             "a server in lame duck mode is noticed at the next poll instead of immediately",
         ),
         (
-            Importance::Optional,
+            Optional,
             subscribe("$JS.EVENT.ADVISORY.DOMAIN.LEADER_ELECTED".to_owned()),
             "an election is noticed at the next poll instead of immediately",
         ),
         (
-            Importance::Useful,
+            Useful,
             subscribe("$JS.EVENT.ADVISORY.SERVER.*".to_owned()),
             "when a full disk disables JetStream, the alert takes about 4 s and does not name the stream",
         ),
-        (
-            Importance::Useful,
-            subscribe(others),
-            "this watcher cannot see the others, so alerts are duplicated",
-        ),
-        (Importance::Useful, announcement, "other watchers cannot see this one, so alerts are duplicated"),
+        (Useful, subscribe(others), "this watcher cannot see the others, so alerts are duplicated"),
+        (Useful, announcement, "other watchers cannot see this one, so alerts are duplicated"),
     ]
     .into_iter()
-    .map(|(importance, (trial, subject, tried), without)| {
-        Right::new(Connection::Watching, importance, trial, subject, tried, without)
-    })
+    .map(|(importance, test, without)| Right::new(Connection::Watching, importance, test, without))
     .collect()
 }
 
@@ -149,75 +136,56 @@ pub(crate) fn of_alerts(
     prefix: &str,
     confirms_delivery: bool,
 ) -> Vec<Right> {
-    let own = connection == Connection::Alerts;
-    let permission = |importance, trial, subject: String, tried: String, without| {
-        Right::new(connection, importance, trial, subject, tried, without)
-    };
+    let is_separate = connection == Connection::Alerts;
+    let publish = |granted: &str, tried: String| (Trial::Undelivered, format!("{prefix}.{granted}"), tried);
     let heartbeat = format!("{prefix}.heartbeat");
-    let mut permissions = Vec::new();
-    if own {
-        let (granted, tried) = (format!("{inbox_prefix}.>"), format!("{inbox_prefix}.doctor"));
-        permissions.push(permission(
-            Importance::Vital,
-            Trial::Subscribe,
-            granted,
-            tried,
-            "metawatch cannot confirm that alerts were delivered",
-        ));
+    let critical = format!("{prefix}.critical.META_001.default.doctor.firing");
+    let mut rights = Vec::new();
+    if is_separate {
+        rights.push((Vital, inbox(inbox_prefix), "metawatch cannot confirm that alerts were delivered"));
     }
-    let alert = sample_alert(prefix);
-    permissions.push(permission(
-        Importance::Vital,
-        Trial::Undelivered,
-        format!("{prefix}.alert.>"),
-        alert,
-        "no alert is published",
-    ));
-    permissions.push(permission(
-        Importance::Useful,
-        Trial::Undelivered,
-        format!("{prefix}.critical.>"),
-        format!("{prefix}.critical.META_001.default.doctor.firing"),
-        "subscribers that want only critical alerts receive nothing",
-    ));
-    permissions.push(permission(
-        Importance::Vital,
-        Trial::Undelivered,
-        heartbeat.clone(),
-        heartbeat.clone(),
-        "subscribers assume that the watcher has stopped",
-    ));
-    if own && confirms_delivery {
-        let (subject, tried) = (USER_INFO.to_owned(), USER_INFO.to_owned());
+    rights.extend([
+        (Vital, publish("alert.>", sample_alert(prefix)), "no alert is published"),
+        (
+            Useful,
+            publish("critical.>", critical),
+            "subscribers that want only critical alerts receive nothing",
+        ),
+        (Vital, publish("heartbeat", heartbeat.clone()), "subscribers assume that the watcher has stopped"),
+    ]);
+    if is_separate && confirms_delivery {
         let without = "the server logs a permissions violation with each alert";
-        permissions.push(permission(Importance::Useful, Trial::Request, subject, tried, without));
+        rights.push((Useful, request(USER_INFO, USER_INFO.to_owned()), without));
     }
-    permissions.push(permission(
-        Importance::Useful,
-        Trial::Subscribe,
-        heartbeat.clone(),
-        heartbeat,
+    rights.push((
+        Useful,
+        subscribe(heartbeat),
         "standbys do not notice an active watcher that sends no heartbeats",
     ));
-    for subject in [
-        "$SRV.>".to_owned(),
-        format!("{prefix}.view"),
-        format!("{prefix}.alerts"),
-        format!("{prefix}.check"),
-        format!("{prefix}.history"),
-        format!("{prefix}.impact"),
-        format!("{prefix}.ok-to-stop"),
-    ] {
-        let tried = subject.clone();
-        permissions.push(permission(
-            Importance::Optional,
-            Trial::Subscribe,
-            subject,
-            tried,
-            "watchers cannot respond to requests on this subject",
-        ));
+    let endpoints =
+        ["view", "alerts", "check", "history", "impact", "ok-to-stop"].map(|name| format!("{prefix}.{name}"));
+    for subject in ["$SRV.>".to_owned()].into_iter().chain(endpoints) {
+        rights.push((Optional, subscribe(subject), "watchers cannot respond to requests on this subject"));
     }
-    permissions
+    rights
+        .into_iter()
+        .map(|(importance, test, without)| Right::new(connection, importance, test, without))
+        .collect()
+}
+
+/// How to test a permission, the subject to grant, and the subject to test.
+type Test = (Trial, String, String);
+
+fn request(granted: &str, tried: String) -> Test {
+    (Trial::Request, granted.to_owned(), tried)
+}
+
+fn subscribe(subject: String) -> Test {
+    (Trial::Subscribe, subject.clone(), subject)
+}
+
+fn inbox(inbox_prefix: &str) -> Test {
+    (Trial::Subscribe, format!("{inbox_prefix}.>"), format!("{inbox_prefix}.doctor"))
 }
 
 /// Returns a report item if this user isn't permitted to reply to requests. That permission can't be tested
@@ -255,14 +223,8 @@ pub(crate) fn sample_alert(prefix: &str) -> String {
 }
 
 impl Right {
-    fn new(
-        connection: Connection,
-        importance: Importance,
-        trial: Trial,
-        subject: String,
-        tried: String,
-        without: &'static str,
-    ) -> Self {
+    fn new(connection: Connection, importance: Importance, test: Test, without: &'static str) -> Self {
+        let (trial, subject, tried) = test;
         let operation = match trial {
             Trial::Subscribe => Operation::Subscribe,
             Trial::Request | Trial::Undelivered => Operation::Publish,
@@ -272,7 +234,7 @@ impl Right {
 
     /// Whether this is the permission to receive replies.
     pub(crate) fn is_inbox(&self) -> bool {
-        self.trial == Trial::Subscribe && self.importance == Importance::Vital
+        self.trial == Trial::Subscribe && self.importance == Vital
     }
 
     fn inbox_flag(&self) -> &'static str {
@@ -284,7 +246,6 @@ impl Right {
 
     /// Reports that the inbox subscription was denied, although this user may subscribe to [`SHIPPED_INBOX`].
     /// The fix is to set the inbox prefix flag, not to add a permission.
-    #[cfg(feature = "shell")]
     pub(crate) fn forgotten_flag(&self) -> Item {
         let next = format!(
             "add {} {SHIPPED_INBOX}, which this user can subscribe to. The other checks used that prefix",
@@ -311,9 +272,9 @@ impl Right {
             }
             Tried::Refused => {
                 let outcome = match self.importance {
-                    Importance::Vital => Outcome::Failed,
-                    Importance::Useful => Outcome::Warning,
-                    Importance::Optional => Outcome::Note,
+                    Vital => Outcome::Failed,
+                    Useful => Outcome::Warning,
+                    Optional => Outcome::Note,
                 };
                 let text = format!(
                     "no permission to {} to {}: {}",

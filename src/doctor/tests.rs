@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::judge::{self, AccountFacts, ClockReading, Reach};
-use super::permission_fix::PermissionFix;
-use super::rights::{self, Right, Tried, knows_traces};
-use super::text::{JwtUser, Users, end, lines};
+use super::permission_fix::{JwtUser, PermissionFix};
+use super::rights::{self, Right, Tried};
+use super::text::{end, lines};
 use super::user_info::UserInfo;
 use super::watchers::Watchers;
 use super::{Connection, DoctorReport, Grant, Item, Operation, Outcome};
 use crate::base::name::Name;
 use crate::observe::view::{Part, ServerView};
+use crate::observe::wire::version::has_message_tracing;
 use crate::present::text::style::Style;
 
 fn server(name: &str, cluster: &str, version: &str) -> ServerView {
@@ -76,7 +77,7 @@ fn reports_mixed_and_untested_versions() {
     for (version, expected) in
         [("2.10.29", false), ("2.11.0", true), ("2.15.1", true), ("3.0.0", true), ("", false)]
     {
-        assert_eq!(knows_traces(version), expected, "{version}");
+        assert_eq!(has_message_tracing(version), expected, "{version}");
     }
 }
 
@@ -337,23 +338,23 @@ fn summary_states_outcome_and_what_was_not_tested() {
 }
 
 /// Returns instructions for granting all of `rights` to a user whose current permissions are unknown.
-fn permissions(connection: Connection, rights: &[Right], users: &Users) -> String {
+fn permissions(connection: Connection, rights: &[Right], jwt_user: Option<&JwtUser>) -> String {
     let denied_operations = BTreeSet::from([Operation::Publish, Operation::Subscribe]);
-    PermissionFix { connection, needed: rights, denied_operations, info: None }.text(users)
+    PermissionFix { connection, needed: rights, denied_operations, info: None }.text(jwt_user)
 }
 
 #[test]
 fn permissions_are_printed_as_config_or_nsc_commands() {
     let rights = rights::of_alerts(Connection::Alerts, "_METAWATCH", "metawatch", true);
-    let block = permissions(Connection::Alerts, &rights, &Users::Configured);
+    let block = permissions(Connection::Alerts, &rights, None);
     assert!(
         block.contains("\n  publish: [\n    \"$SYS.REQ.USER.INFO\"\n    \"metawatch.alert.>\"\n"),
         "{block}"
     );
     assert!(block.contains("\n  subscribe: [\n    \"$SRV.>\"\n    \"_METAWATCH.>\"\n"), "{block}");
     assert!(block.lines().all(|line| line.chars().count() <= 80), "{block}");
-    let user = Users::Jwt(JwtUser { name: "metawatch".into(), account: "ASYS".into() });
-    let commands = permissions(Connection::Alerts, &rights, &user);
+    let user = JwtUser { name: "metawatch".into(), account: "ASYS".into() };
+    let commands = permissions(Connection::Alerts, &rights, Some(&user));
     assert!(
         commands.contains("\nnsc edit user --account ASYS --name metawatch --allow-pub-response \\\n"),
         "{commands}"

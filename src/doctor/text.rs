@@ -1,6 +1,5 @@
 //! Formats the results of `metawatch doctor` for a terminal with 80 columns.
 
-pub(crate) use super::permission_fix::{JwtUser, Users};
 use super::{DoctorReport, Grant, Item, Outcome};
 use crate::base::name::ShortNames;
 use crate::present::text::style::{Style, Tone, width, wrapped};

@@ -11,12 +11,15 @@ pub(crate) const USER_INFO: &str = "$SYS.REQ.USER.INFO";
 const BYTES_MAX: usize = 256 << 10;
 
 /// Our user and its permissions.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
 pub(crate) struct UserInfo {
     /// The name of our user; for a JWT, its public key.
     pub(crate) user: String,
     /// The name of our account.
     pub(crate) account: String,
+    /// Replaces `account` if the server reports it.
+    account_name: String,
     permissions: Option<Permissions>,
 }
 
@@ -24,24 +27,13 @@ pub(crate) struct UserInfo {
 struct Reply {
     #[serde(default)]
     server: Server,
-    data: Data,
+    data: UserInfo,
 }
 
 #[derive(Default, Deserialize)]
 struct Server {
     #[serde(default)]
     id: String,
-}
-
-#[derive(Deserialize)]
-struct Data {
-    #[serde(default)]
-    user: String,
-    #[serde(default)]
-    account: String,
-    #[serde(default)]
-    account_name: String,
-    permissions: Option<Permissions>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -71,10 +63,12 @@ impl UserInfo {
     /// its route instead of ours (measured, 2.10.25).
     pub(crate) fn decode(payload: &[u8], server_id: &str) -> Option<Self> {
         let fits = payload.len() <= BYTES_MAX;
-        let Reply { server, data } = fits.then(|| serde_json::from_slice::<Reply>(payload).ok()).flatten()?;
-        let Data { user, account, account_name, permissions } = data;
-        let account = if account_name.is_empty() { account } else { account_name };
-        (server.id == server_id).then_some(Self { user, account, permissions })
+        let Reply { server, mut data } =
+            fits.then(|| serde_json::from_slice::<Reply>(payload).ok()).flatten()?;
+        if !data.account_name.is_empty() {
+            data.account = std::mem::take(&mut data.account_name);
+        }
+        (server.id == server_id).then_some(data)
     }
 
     /// Whether the user may perform `operation` on `subject`, which must have no wildcards.

@@ -7,7 +7,7 @@ use super::run::RunArgs;
 use super::runtime::{block_on, stop_signal};
 use crate::base::failure::Failure;
 use crate::doctor::permission_fix::PermissionFix;
-use crate::doctor::text::{self, Users};
+use crate::doctor::text;
 use crate::doctor::{Connection, DoctorReport, Item, Outcome, rights};
 use crate::present::report::json;
 use crate::shell::daemon::RunConfig;
@@ -105,17 +105,16 @@ fn permission_fixes(
         let is_missing_permission = |item: &Item| item.is_about(connection) && !item.outcome.is_well();
         if report.items.iter().any(is_missing_permission) {
             let user = block_on(async { Ok(connect::jwt_user(&config.auth).await) })?;
-            let users = user.map_or(Users::Configured, Users::Jwt);
             let grants =
                 report.items.iter().filter(|item| item.is_about(connection)).flat_map(|item| &item.add);
             let denied_operations = grants.map(|grant| grant.operation).collect();
-            text += &PermissionFix {
+            let fix = PermissionFix {
                 connection,
                 needed: &rights,
                 denied_operations,
                 info: infos.get(&connection),
-            }
-            .text(&users);
+            };
+            text += &fix.text(user.as_ref());
         }
     }
     Ok(text)

@@ -12,11 +12,12 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::base::stamp::Stamp;
 use crate::doctor::judge::{Reach, reached};
-use crate::doctor::rights::{Right, SHIPPED_INBOX, Tried, knows_traces, trace_only};
+use crate::doctor::rights::{Right, SHIPPED_INBOX, Tried, trace_only};
 use crate::doctor::user_info::{USER_INFO, UserInfo};
 use crate::doctor::{Item, Operation};
 use crate::observe::epoch::{Epoch, EpochInput, REPLY_WINDOW};
 use crate::observe::view::History;
+use crate::observe::wire::version::has_message_tracing;
 use crate::publish::event::Outgoing;
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{Link, LinkEvent};
@@ -235,7 +236,7 @@ impl Probe {
             Some(_) => Tried::Refused,
             None => Tried::Skipped(why),
         };
-        if !knows_traces(&self.connection.client.server_info().version) {
+        if !has_message_tracing(&self.connection.client.server_info().version) {
             return (
                 by_permissions("not tested, because servers before 2.11 would deliver the test message"),
                 Reach::TooOld,

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use crate::base::failure::{Failure, FailureKind};
 use crate::doctor::expiry::JwtExpiry;
-use crate::doctor::text::JwtUser;
+use crate::doctor::permission_fix::JwtUser;
 use crate::shell::clock::Clock;
 use crate::shell::nats::config::{Auth, Secret, SecretSource, unreadable};
 use crate::shell::text_file::{in_background, read_to_string};
