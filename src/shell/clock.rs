@@ -62,12 +62,6 @@ impl Clock {
     }
 }
 
-impl Default for Clock {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 #[expect(clippy::disallowed_methods, reason = "the one place that reads the clocks")]
 fn read() -> (Instant, SystemTime) {
     (Instant::now(), SystemTime::now())

@@ -1,4 +1,4 @@
-//! Runs the watcher's state machine ([`crate::daemon`]) and performs its I/O. Each effect runs in its own
+//! Runs the watcher's state machine ([`crate::watcher::daemon`]) and performs its I/O. Each effect runs in its own
 //! task or thread and reports its result as a new input, so the main loop only ever waits for the next input.
 //!
 //! An *effect* is an I/O action that the state machine requests, such as saving the state file. An *epoch* is
@@ -9,7 +9,6 @@ mod epochs;
 mod page;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::future::Future;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -30,7 +29,7 @@ use crate::publish::replicated_state::ReplicatedState;
 use crate::publish::system::SystemId;
 use crate::shell::clock::Clock;
 use crate::shell::files::record::{Recorder, Rotation};
-use crate::shell::files::state_file::{StateFile, StateLocation, StateWriter};
+use crate::shell::files::state_file::{StateFile, StateLocation, StateWriter, writer_failure};
 use crate::shell::http::HttpOptions;
 use crate::shell::nats::collect::CollectorOptions;
 use crate::shell::nats::config::ConnectConfig;
@@ -102,7 +101,7 @@ pub(crate) async fn watch(
     let mut recorder = record.map(|path| Recorder::open(&path, interval, rotation)).transpose()?;
     let answers = recorder.as_mut().map(|recorder| recorder.reply_log(clock));
     let (state, held) = StateFile::open(&state)?.unzip();
-    let state_path = state.as_ref().map(|state| state.path().to_owned());
+    let state_path = state.as_ref().map(|state| state.path.clone());
     let config = &config.watching_every(interval).with_state_file(state_path.as_deref());
     let alerts = alerts.map(|alerts| alerts.with_state_file(state_path.as_deref()));
     let (aux_state_files, aux_states) = AuxStateFiles::open(state.as_ref());
@@ -119,12 +118,14 @@ pub(crate) async fn watch(
     let rejection = connection.failover_handle().rejection();
     let poller = Poller::new(connection, config, clock, options).await;
     log_startup(&settings, &poller.collector.server_name());
-    let shared = alerts.is_none();
     let (prefix, instance) = (settings.prefix.clone(), settings.monitor.instance.clone());
     let (client, inbox_prefix) = (poller.collector.client().clone(), config.inbox_prefix.clone());
     let watcher = daemon_config(run, config, &client, writer.is_some(), has_new_addresses);
     let daemon = Daemon::start(watcher, held.flatten(), aux_states, clock.now());
-    let alert_connection = connection_of(alerts, &client, interval, &poller);
+    let alert_connection = match alerts {
+        Some(own) => AlertConnection::following_majority(own.watching_every(interval), poller.majority()),
+        None => AlertConnection::Shared(client.clone()),
+    };
     let (published, publications) = mpsc::channel(REPORTS_MAX);
     let (task, plans, epochs) = EpochTask { poller, recorder, clock, inbox_prefix }.start();
     let mut driver = Driver {
@@ -152,7 +153,7 @@ pub(crate) async fn watch(
         service_manager,
         rejection,
     };
-    if shared {
+    if run.alerts.is_none() {
         driver.peers.receive_heartbeats(client);
     }
     run_and_stop(driver, task, shutdown).await
@@ -220,21 +221,6 @@ async fn first_connection(
     }
 }
 
-/// Returns the connection for alerts: a separate one if configured, or else the polling connection.
-fn connection_of(
-    own: Option<ConnectConfig>,
-    shared: &Client,
-    interval: Duration,
-    poller: &Poller,
-) -> AlertConnection {
-    match own {
-        Some(config) => {
-            AlertConnection::following_majority(config.watching_every(interval), poller.majority())
-        }
-        None => AlertConnection::Shared(shared.clone()),
-    }
-}
-
 /// Closes the recording and the connection. Gives up after [`CLOSE_MAX`].
 async fn close(task: tokio::task::JoinHandle<EpochTask>) {
     let closing = async {
@@ -257,11 +243,7 @@ fn writer_of(
 ) -> Result<StateWriter<ReplicatedState>, Failure> {
     // Ignore errors when passing a write's result to the main loop. The channel can't be full, because only
     // one write runs at a time, and it is closed only after the loop has ended.
-    let writer = state.into_writer(move |result| drop(saved.try_send(result)));
-    writer.map_err(|error| {
-        let message = format!("cannot start the thread that writes the state file: {error}");
-        Failure::new(FailureKind::Io, message, "check how many threads this process may start (ulimit -u)")
-    })
+    state.into_writer(move |result| drop(saved.try_send(result))).map_err(writer_failure)
 }
 
 fn log_startup(settings: &Settings, server: &str) {
@@ -459,7 +441,7 @@ impl Driver {
             EpochReport::Ended { mut end, news, lost } => {
                 end.news = self.handle_connection_events(&news);
                 self.wake_next(Wake::Lost(self.lost(lost)));
-                self.pending_inputs.push_back(Wake::MalformedRequests(self.requests.malformed()));
+                self.wake_next(Wake::MalformedRequests(self.requests.malformed()));
                 self.wake_next(Wake::EpochEnded(end));
             }
         }

@@ -58,7 +58,7 @@ pub(crate) struct HttpOptions {
 #[derive(Debug)]
 pub(crate) struct HttpServer {
     #[cfg_attr(not(test), expect(dead_code, reason = "only tests listen on port 0"))]
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
     snapshots: Option<watch::Sender<Arc<StatusSnapshot>>>,
     vitals: watch::Sender<Option<(Stamp, Vitals)>>,
     clock: Clock,
@@ -100,12 +100,6 @@ impl HttpServer {
             ),
         }
         Ok(Self { address, snapshots: Some(snapshots), vitals, clock, thread: Some(thread.map_err(failed)?) })
-    }
-
-    /// Returns the address that the server is listening on.
-    #[cfg(test)]
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.address
     }
 
     pub(crate) fn serve(&self, document: StatusDocument) {

@@ -18,7 +18,6 @@ static QUEUE: OnceLock<NonBlocking> = OnceLock::new();
 static WORKER: Mutex<Option<WorkerGuard>> = Mutex::new(None);
 
 /// Makes [`stderr`] write through the queue from now on.
-#[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "a library leaves logging to its program"))]
 pub(crate) fn start() {
     QUEUE.get_or_init(|| {
         let builder = NonBlockingBuilder::default().buffered_lines_limit(LINES_MAX).thread_name("log");
@@ -29,7 +28,6 @@ pub(crate) fn start() {
 }
 
 /// Returns the queue, or stderr itself for a one-off command, which must print everything.
-#[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "a library leaves logging to its program"))]
 pub(crate) fn stderr() -> Box<dyn Write> {
     match QUEUE.get() {
         Some(queue) => Box::new(queue.clone()),
@@ -42,7 +40,6 @@ pub(crate) fn dropped_lines() -> u64 {
 }
 
 /// Writes the remaining lines before the process exits.
-#[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "a library leaves logging to its program"))]
 pub(crate) fn finish() {
     let worker = WORKER.lock().unwrap_or_else(PoisonError::into_inner).take();
     // If the queue is full, the guard says so on stdout, which may be the same blocked pipe.

@@ -1,4 +1,4 @@
-//! The socket for messages to the service manager (`sd_notify(3)`). [`crate::daemon::Supervision`] decides
+//! The socket for messages to the service manager (`sd_notify(3)`). [`Supervision`] decides
 //! what is sent.
 //!
 //! The messages are a few lines of text in one datagram. Libraries for this wait until the service manager

@@ -51,7 +51,7 @@ fn assert_response(response: &str, status: u16, parts: &[&str]) {
 #[tokio::test]
 async fn status_page_is_served_with_security_headers() {
     let server = serve(&["page.example.org"]);
-    let address = server.address();
+    let address = server.address;
     let before = get(address, "GET /status.json", "").await;
     assert_response(&before, 200, &["content-type: application/json\r\n", "\r\n\r\nnull"]);
     assert_response(&get(address, "GET /", "").await, 200, &["waiting for the first poll"]);
@@ -86,7 +86,7 @@ async fn status_page_is_served_with_security_headers() {
 #[tokio::test]
 async fn metrics_format_follows_request_headers() {
     let server = serve(&[]);
-    let address = server.address();
+    let address = server.address;
     let before = get(address, "GET /metrics", "").await;
     assert_response(
         &before,
@@ -123,7 +123,7 @@ async fn metrics_format_follows_request_headers() {
 #[tokio::test]
 async fn health_probes_reflect_watcher_state() {
     let server = serve(&[]);
-    let address = server.address();
+    let address = server.address;
     assert_response(&get(address, "GET /healthz", "").await, 200, &["\r\n\r\nok\n"]);
     assert_response(
         &get(address, "GET /readyz", "").await,
@@ -150,7 +150,7 @@ async fn health_probes_reflect_watcher_state() {
 #[tokio::test]
 async fn concurrent_scrapes_are_complete() {
     let server = serve(&[]);
-    let address = server.address();
+    let address = server.address;
     let names: Vec<String> = (0..150).map(|number| format!("n{number}\"\\")).collect();
     let of_group = |(number, names): (usize, &[String])| {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -192,7 +192,7 @@ async fn concurrent_scrapes_are_complete() {
 async fn rejects_unknown_host_header() {
     let server = serve(&["page.example.org"]);
     let of = async |host: &str| {
-        send_raw(server.address(), format!("GET / HTTP/1.1\r\n{host}Connection: close\r\n\r\n").as_bytes())
+        send_raw(server.address, format!("GET / HTTP/1.1\r\n{host}Connection: close\r\n\r\n").as_bytes())
             .await
     };
     for host in ["localhost", "127.0.0.1:8222", "[::1]:8222", "page.example.org", "PAGE.example.org:80"] {
@@ -208,12 +208,12 @@ async fn rejects_unknown_host_header() {
     }
     assert_response(&of("").await, 421, &["--listen-host"]);
     let absolute = send_raw(
-        server.address(),
+        server.address,
         b"GET http://evil.example/ HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
     )
     .await;
     assert_response(&absolute, 421, &[]);
-    let old = send_raw(server.address(), b"GET /status.json HTTP/1.0\r\n\r\n").await;
+    let old = send_raw(server.address, b"GET /status.json HTTP/1.0\r\n\r\n").await;
     assert!(old.contains(" 200 ") && old.ends_with("null"), "a probe of the old kind names no host: {old}");
 }
 
@@ -225,7 +225,7 @@ async fn scrapers_and_probes_skip_host_check() {
     {
         let of = async |path: &str, more: &str| {
             let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{more}Connection: close\r\n\r\n");
-            send_raw(server.address(), request.as_bytes()).await
+            send_raw(server.address, request.as_bytes()).await
         };
         for agent in ["Prometheus/3.5.0", "kube-probe/1.34"] {
             let agent = format!("User-Agent: {agent}\r\n");
@@ -250,7 +250,7 @@ async fn scrapers_and_probes_skip_host_check() {
 #[tokio::test]
 async fn rejects_oversized_or_malformed_requests() {
     let server = serve(&[]);
-    let address = server.address();
+    let address = server.address;
     let path = format!("GET /{}", "a".repeat(2_000));
     assert_response(&get(address, &path, "").await, 414, &[]);
     let header = format!("X: {}\r\n", "a".repeat(40_000));
@@ -279,10 +279,10 @@ async fn rejects_oversized_or_malformed_requests() {
 async fn unfinished_request_times_out() {
     let server = serve(&[]);
     let began = Instant::now();
-    let mut silent = TcpStream::connect(server.address()).await.unwrap();
-    let mut slow = TcpStream::connect(server.address()).await.unwrap();
+    let mut silent = TcpStream::connect(server.address).await.unwrap();
+    let mut slow = TcpStream::connect(server.address).await.unwrap();
     slow.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n").await.unwrap();
-    let mut idle = TcpStream::connect(server.address()).await.unwrap();
+    let mut idle = TcpStream::connect(server.address).await.unwrap();
     idle.write_all(b"GET /status.json HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     let trickle = async {
         // Sending a byte a second does not keep the connection open.
@@ -314,7 +314,7 @@ async fn connection_flood_is_limited() {
             assert_eq!(read_to_end(&mut open.pop_front().unwrap()).await, "");
         }
         // Connect sequentially, because this many connections would overflow the listen backlog.
-        if let Ok(Ok(stream)) = timeout(Duration::from_secs(2), TcpStream::connect(server.address())).await {
+        if let Ok(Ok(stream)) = timeout(Duration::from_secs(2), TcpStream::connect(server.address)).await {
             open.push_back(stream);
         }
     }
@@ -341,7 +341,7 @@ async fn connection_flood_is_limited() {
     assert!(grown < 32 << 10, "{} connections cost {grown} kB", open.len());
     drop(open);
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_response(&get(server.address(), "GET /", "").await, 200, &["<!doctype html>"]);
+    assert_response(&get(server.address, "GET /", "").await, 200, &["<!doctype html>"]);
 }
 
 #[tokio::test]
@@ -353,11 +353,11 @@ async fn slow_clients_do_not_block_probes() {
     server.serve(StatusDocument { status: Some(test_watcher(2).status()), ..StatusDocument::default() });
     let mut slow = Vec::new();
     for _ in 0..600 {
-        let mut stream = TcpStream::connect(server.address()).await.unwrap();
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
         stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: ").await.unwrap();
         slow.push(stream);
         if slow.len() % 100 == 0 {
-            let probe = timeout(Duration::from_secs(3), get(server.address(), "GET /healthz", "")).await;
+            let probe = timeout(Duration::from_secs(3), get(server.address, "GET /healthz", "")).await;
             assert_response(&probe.expect("an answer, as a kubelet waits for it"), 200, &["ok"]);
         }
     }
@@ -388,7 +388,7 @@ fn resident() -> u64 {
 #[tokio::test]
 async fn event_stream_sends_status_after_every_poll() {
     let server = serve(&[]);
-    let mut stream = TcpStream::connect(server.address()).await.unwrap();
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream.write_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     let mut received = String::new();
     let mut part = [0; 65_536];
@@ -421,7 +421,7 @@ async fn stalled_event_stream_is_dropped() {
     let mut test_watcher = TestWatcher::new(Limits::PAGE);
     test_watcher.watch(&World { groups: vec![group(&names, "c1", "")], ..World::default() }, 2);
     let status = test_watcher.status();
-    let mut stuck = TcpStream::connect(server.address()).await.unwrap();
+    let mut stuck = TcpStream::connect(server.address).await.unwrap();
     stuck.write_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     let began = Instant::now();
     // The client never reads, so its socket buffers fill up and the server's writes block.
@@ -432,7 +432,7 @@ async fn stalled_event_stream_is_dropped() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(published > 300, "publishing waits for nobody: {published}");
-    assert_response(&get(server.address(), "GET /status.json", "").await, 200, &[r#""status":"OK""#]);
+    assert_response(&get(server.address, "GET /status.json", "").await, 200, &[r#""status":"OK""#]);
     // The buffered data arrives, and then the connection must be closed.
     read_to_end(&mut stuck).await;
 }
@@ -440,8 +440,8 @@ async fn stalled_event_stream_is_dropped() {
 #[tokio::test]
 async fn port_in_use_fails_with_hint() {
     let server = serve(&[]);
-    let port = server.address().port();
-    let failure = HttpServer::start(HttpOptions { listen: server.address(), hosts: Vec::new() }).unwrap_err();
+    let port = server.address.port();
+    let failure = HttpServer::start(HttpOptions { listen: server.address, hosts: Vec::new() }).unwrap_err();
     assert_eq!(failure.kind(), FailureKind::Io);
     assert!(failure.to_string().contains(&format!("cannot listen on 127.0.0.1:{port}")), "{failure}");
     assert!(failure.hint().contains("another port"), "{}", failure.hint());

@@ -35,7 +35,7 @@ async fn escapes_names_and_does_not_leak_memory() {
     let mut test_watcher = TestWatcher::new(Limits::PAGE);
     test_watcher.watch(&healthy, 3);
     server.serve(document_of(&test_watcher));
-    browser.helper.send(json!(["open", format!("http://{}/", server.address())])).await;
+    browser.helper.send(json!(["open", format!("http://{}/", server.address)])).await;
     browser.wait("document.querySelectorAll('tbody tr').length === 4").await;
     test_watcher.watch(&broken, 12);
     server.serve(document_of(&test_watcher));

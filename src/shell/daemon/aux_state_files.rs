@@ -4,18 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 
 use crate::shell::files::state_file::{Persistent, StateFile, StateWriter};
 use crate::watcher::daemon::{AuxState, AuxStateContents, Wake};
 
-#[derive(Serialize, Deserialize)]
-#[serde(transparent)]
-struct Content(Arc<RawValue>);
-
-impl Persistent for Content {
+impl Persistent for Arc<RawValue> {
     const OF: Option<&'static str> = Some("run (beside its state file)");
     const WITHOUT: &'static str = "its content is kept in memory and does not survive a restart";
     const SET_ASIDE: &'static str = "the watcher starts without the history, inventory or restart records \
@@ -24,7 +19,7 @@ impl Persistent for Content {
 
 /// The threads that save the stream inventory, the incident history and the record of server restarts.
 pub(super) struct AuxStateFiles {
-    writers: BTreeMap<AuxState, StateWriter<Content>>,
+    writers: BTreeMap<AuxState, StateWriter<Arc<RawValue>>>,
     results: mpsc::Receiver<Wake>,
 }
 
@@ -42,7 +37,7 @@ impl AuxStateFiles {
                 file.into_writer(move |saved| drop(report.try_send(Wake::AuxStateSaved(aux_state, saved))));
             let writer =
                 writer.inspect_err(|why| tracing::warn!("cannot save the {}: {why}", aux_state.name()));
-            Some(((aux_state, writer.ok()?), (aux_state, held.map(|Content(content)| content))))
+            Some(((aux_state, writer.ok()?), (aux_state, held)))
         };
         let (writers, contents) = AuxState::ALL.into_iter().filter_map(open).unzip();
         (Self { writers, results }, contents)
@@ -51,7 +46,7 @@ impl AuxStateFiles {
     /// Starts a background write and returns `None`. If the write can't be started, returns the failure as an
     /// input for the daemon.
     pub(super) fn save(&self, aux_state: AuxState, content: Arc<RawValue>) -> Option<Wake> {
-        let started = self.writers.get(&aux_state).is_some_and(|writer| writer.save(Content(content)));
+        let started = self.writers.get(&aux_state).is_some_and(|writer| writer.save(content));
         (!started).then(|| Wake::AuxStateSaved(aux_state, Err("the writer thread has stopped".to_owned())))
     }
 

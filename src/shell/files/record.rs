@@ -1,4 +1,4 @@
-//! Writes every epoch into a recording: one line of JSON per epoch, in the format of [`crate::recording`].
+//! Writes every epoch into a recording: one line of JSON per epoch, in the format of [`crate::input::recording`].
 //!
 //! A separate thread writes, so that a slow or full disk never delays the watcher. **Invariant:** no line is
 //! ever appended to an incomplete one: after a failure, the next line starts with a line break.
@@ -72,15 +72,14 @@ impl Recorder {
     /// kept.
     pub(crate) fn open(path: &Path, interval: Duration, rotation: Rotation) -> Result<Self, Failure> {
         let Rotation { max_bytes, reopen } = rotation;
-        let path = path.to_owned();
         let failed = |error: &io::Error| {
             Failure::new(
                 FailureKind::Io,
-                format!("cannot write the recording {}: {}", path.display(), error_reason(error)),
+                format!("cannot write the recording {}: {}", path.display(), reason(error)),
                 "choose a --record file in an existing directory that this user can write to",
             )
         };
-        let own = path.clone();
+        let own = path.to_owned();
         let first = match disk::within(disk::OPEN_TIMEOUT, move || Destination::open(&own, max_bytes)) {
             Some(Err(error)) if !disk::is_disk_failure(&error) => return Err(failed(&error)),
             // The writer tries a failing disk again, and reports its error.
@@ -88,13 +87,10 @@ impl Recorder {
         };
         let (epochs, jobs) = mpsc::channel(WAITING_MAX);
         let (ended, done) = oneshot::channel();
-        let writer = LineWriter::new(first, {
-            let path = path.clone();
-            move || Destination::open(&path, max_bytes)
-        });
-        let (name, left_out) = (path.clone(), Arc::new(AtomicU64::new(0)));
+        let (name, left_out) = (path.to_owned(), Arc::new(AtomicU64::new(0)));
         let missing = left_out.clone();
         let write = move || {
+            let writer = LineWriter::new(first, || Destination::open(&name, max_bytes));
             write_all(jobs, writer, &name, &missing, &reopen);
             // Ignore a failed send, which only means that the `Recorder` has been dropped.
             ended.send(()).ok();
@@ -168,7 +164,7 @@ fn write_all<O: FnMut() -> io::Result<OpenFile<Destination>>>(
         match wrote {
             WriteResult::Failed(error) => tracing::error!(
                 file = %path.display(),
-                reason = error_reason(&error),
+                reason = reason(&error),
                 hint = "free disk space or fix the file. metawatch retries every minute",
                 "the recording is paused, but monitoring continues",
             ),
@@ -183,11 +179,6 @@ fn write_all<O: FnMut() -> io::Result<OpenFile<Destination>>>(
 struct OpenFile<W> {
     file: W,
     has_partial_line: bool,
-}
-
-/// Describes an I/O error, using its custom message if it has one.
-fn error_reason(error: &io::Error) -> String {
-    error.get_ref().map_or_else(|| reason(error), ToString::to_string)
 }
 
 /// The outcome of writing a line.

@@ -161,7 +161,7 @@ impl From<String> for Unreadable {
 /// An open state file, locked against other watchers.
 #[derive(Debug)]
 pub(crate) struct StateFile {
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     /// Dropping it releases the lock. `None` if the disk was failing, in which case each write tries to take it.
     lock: Option<File>,
     /// Whether the disk failed to read the file, which must then be kept instead of overwritten.
@@ -236,11 +236,6 @@ impl StateFile {
         (Self { path: path.to_owned(), lock: None, is_unread: held.is_none() }, held.flatten())
     }
 
-    /// Returns the path of the file.
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
-    }
-
     /// Starts the thread that writes the file. The thread calls `saved` with the result of each write. A hung
     /// disk blocks only that thread.
     pub(crate) fn into_writer<T: Persistent>(
@@ -289,6 +284,12 @@ impl StateFile {
         thread::Builder::new().name("state-file".to_owned()).spawn(write)?;
         Ok(StateWriter { states, unsynced })
     }
+}
+
+/// Explains an error of [`StateFile::into_writer`].
+pub(crate) fn writer_failure(error: io::Error) -> Failure {
+    let message = format!("cannot start the thread that writes the state file: {error}");
+    Failure::new(FailureKind::Io, message, "check how many threads this process may start (ulimit -u)")
 }
 
 /// Why a state file can't be used.
@@ -410,15 +411,13 @@ pub(crate) fn usable(path: &Path) -> Result<Usable, Failure> {
 }
 
 fn try_lock(lock: &File) -> Result<(), TryLockError> {
-    let mut locked = lock.try_lock();
     for _ in 0..LOCK_RETRIES {
-        if !matches!(locked, Err(TryLockError::WouldBlock)) {
-            break;
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) => thread::sleep(LOCK_PAUSE),
+            locked => return locked,
         }
-        thread::sleep(LOCK_PAUSE);
-        locked = lock.try_lock();
     }
-    locked
+    lock.try_lock()
 }
 
 fn cannot_use(path: &Path, why: &str) -> Failure {
@@ -482,15 +481,12 @@ fn checksum(body: &[u8]) -> String {
 /// Reads the saved state, or returns `None` if the file doesn't exist.
 fn read<T: Persistent>(path: &Path) -> Result<Option<T>, Unreadable> {
     let mut bytes = Vec::new();
-    match open_regular(path, OpenOptions::new().read(true)) {
-        Ok(file) => {
-            let read = file.take(BYTES_MAX + 1).read_to_end(&mut bytes);
-            read.map_err(|error| format!("cannot be read ({})", reason(&error)))?;
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(format!("cannot be read ({})", reason(&error)).into()),
+    let file = open_regular(path, OpenOptions::new().read(true));
+    match file.and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes)) {
+        Ok(_) => decode(&bytes).map(Some),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!("cannot be read ({})", reason(&error)).into()),
     }
-    decode(&bytes).map(Some)
 }
 
 fn decode<T: Persistent>(bytes: &[u8]) -> Result<T, Unreadable> {
@@ -519,14 +515,11 @@ fn decode<T: Persistent>(bytes: &[u8]) -> Result<T, Unreadable> {
 
 /// Renames the file to the first unused `FILE.set-aside-N`.
 fn set_aside(path: &Path) -> io::Result<PathBuf> {
-    for number in 1.. {
+    for number in 1..=100 {
         let aside = companion_of(path, &format!("set-aside-{number}"));
         if !aside.exists() {
             fs::rename(path, &aside)?;
             return Ok(aside);
-        }
-        if number >= 100 {
-            break;
         }
     }
     Err(io::Error::other("there are already 100 *.set-aside-* files next to it, which must be removed first"))

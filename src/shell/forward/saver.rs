@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::base::failure::{Failure, FailureKind};
+use crate::base::failure::Failure;
 use crate::base::stamp::Stamp;
 use crate::forward::{Forward, ReceiverKind, SavedForward};
 use crate::shell::clock::Clock;
 use crate::shell::disk;
-use crate::shell::files::state_file::{StateFile, StateLocation, StateWriter};
+use crate::shell::files::state_file::{StateFile, StateLocation, StateWriter, writer_failure};
 use crate::shell::nats::config::{ConnectConfig, Env};
 
 /// The shortest pause between two saves. The first change is saved at once.
@@ -48,7 +48,7 @@ impl Saver {
     /// Opens the forwarder's state file, and also returns what the previous process saved there.
     pub(super) fn open(location: &StateLocation) -> Result<(Self, Option<SavedForward>), Failure> {
         let Some((file, restored)) = StateFile::open(location)? else { return Ok((Self::default(), None)) };
-        let path = file.path().to_owned();
+        let path = file.path.clone();
         tracing::debug!(file = %path.display(), "saving undelivered alerts to the state file");
         let save_result = Arc::new(SaveResult::default());
         let (shared, of_thread) = (save_result.clone(), path.display().to_string());
@@ -65,11 +65,7 @@ impl Saver {
                 _ => {}
             }
         };
-        let writer = file.into_writer(saved).map_err(|error| {
-            let message = format!("cannot start the thread that writes the state file: {error}");
-            let hint = "check how many threads this process may start (ulimit -u)";
-            Failure::new(FailureKind::Io, message, hint)
-        })?;
+        let writer = file.into_writer(saved).map_err(writer_failure)?;
         Ok((Self { file: Some((writer, save_result)), path: Some(path), ..Self::default() }, restored))
     }
 

@@ -11,7 +11,6 @@ use hyper::body::Frame;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::base::rejection::Rejection;
 use crate::present::report::exposition::Format;
 use crate::present::status::metrics;
 use crate::present::status_document::StatusDocument;
@@ -31,7 +30,7 @@ pub(super) type ResponseBody =
 /// first use, and each form is cached.
 #[derive(Debug, Default)]
 pub(super) struct StatusSnapshot {
-    document: StatusDocument,
+    pub(super) document: StatusDocument,
     json: OnceLock<Bytes>,
     event: OnceLock<Bytes>,
     metrics: [OnceLock<String>; 2],
@@ -53,16 +52,8 @@ impl StatusSnapshot {
         metrics::whole(text, ready, format)
     }
 
-    pub(super) fn rejection(&self) -> Option<Rejection> {
-        self.document.rejection
-    }
-
-    pub(super) fn page(&self, now_ns: i64) -> String {
-        self.document.page(now_ns)
-    }
-
     /// Returns the status as JSON.
-    pub(super) fn document(&self) -> Bytes {
+    pub(super) fn json(&self) -> Bytes {
         self.json.get_or_init(|| self.document.document().into()).clone()
     }
 
@@ -73,11 +64,11 @@ impl StatusSnapshot {
             let mut text = Vec::new();
             // Report rejected credentials in a separate event, because the status document is still `null`
             // before the first poll.
-            if let Some(rejection) = self.rejection().filter(|_| self.document.status.is_none()) {
+            if let Some(rejection) = self.document.rejection.filter(|_| self.document.status.is_none()) {
                 text.extend(format!("event: rejection\ndata: \"{}\"\n\n", rejection.as_str()).bytes());
             }
             text.extend_from_slice(b"event: status\ndata: ");
-            text.extend_from_slice(&self.document());
+            text.extend_from_slice(&self.json());
             text.extend_from_slice(b"\n\n");
             text.into()
         };

@@ -145,12 +145,12 @@ impl Site {
     fn page(&self, _: &HeaderMap) -> Response<ResponseBody> {
         let snapshot = Arc::clone(&self.snapshots.borrow());
         let now_ns = self.clock.now().wall_ns();
-        let page = snapshot.page(now_ns);
+        let page = snapshot.document.page(now_ns);
         full_response(StatusCode::OK, "text/html; charset=utf-8", page)
     }
 
     fn document(&self, _: &HeaderMap) -> Response<ResponseBody> {
-        let document = self.snapshots.borrow().document();
+        let document = self.snapshots.borrow().json();
         full_response(StatusCode::OK, "application/json", document)
     }
 
@@ -167,7 +167,7 @@ impl Site {
     }
 
     fn readiness(&self, _: &HeaderMap) -> Response<ResponseBody> {
-        let rejection = self.snapshots.borrow().rejection();
+        let rejection = self.snapshots.borrow().document.rejection;
         let reason = |why| rejection.map_or(why, |rejection| rejection.headline("metawatch"));
         probe_response(self.check_vitals(vitals::readiness).map_err(reason))
     }

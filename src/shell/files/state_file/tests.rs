@@ -47,7 +47,7 @@ fn state_that_the_disk_could_not_read_is_kept_when_it_recovers() {
     for is_unread in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let (state, _) = open(&location(&dir));
-        let path = state.path().to_owned();
+        let path = state.path.clone();
         assert_eq!(save(state), Ok(()));
         assert_eq!(save(StateFile { path: path.clone(), lock: None, is_unread }), Ok(()));
         let kept = read::<ReplicatedState>(&companion_of(&path, "set-aside-1")).unwrap();
