@@ -22,11 +22,11 @@ use crate::base::name::printable;
 use crate::base::stamp::{Stamp, between, parse_wall_ns};
 use crate::message::{CauseKind, Heartbeat, State, Status};
 use crate::present::assessment;
-use crate::present::text::style::{Style, Tone, folded, width, wrapped};
+use crate::present::text::style::{Tone, folded, width, wrapped};
 use crate::shell::clock::Clock;
 use crate::shell::terminal::report::Out;
 use crate::subscriber::Event;
-use cluster::{Cluster, USER};
+use cluster::{Cluster, USER, others};
 
 /// The timeout for every wait in the demo. It is long enough for a slow, busy machine.
 const WAIT_MAX: Duration = Duration::from_secs(90);
@@ -41,15 +41,14 @@ const WIDTH: usize = 80;
 ///
 /// Fails if there is no nats-server, if one does not start, or if nothing is received for 90 s.
 pub(crate) async fn show(keep: bool, out: &mut Out) -> Result<(), Failure> {
-    let style = out.style;
     let mut demo = Demo::start(out).await?;
-    demo.stop_and_start(style).await?;
-    demo.kill_the_leader(style).await?;
+    demo.stop_and_start().await?;
+    demo.kill_the_leader().await?;
     if keep {
-        return demo.keep_running(style).await;
+        return demo.keep_running().await;
     }
     let this = this_program();
-    demo.print_wrapped(0, &format!("\n{}", style.paint(Tone::Strong, "Next steps")))?;
+    demo.print_heading("Next steps")?;
     for (words, description) in [
         ("demo --keep", "keep the cluster running to experiment"),
         ("check -h", "check your own NATS system"),
@@ -139,9 +138,9 @@ impl<'a> Demo<'a> {
     }
 
     /// Stops a follower in an orderly way, as for maintenance.
-    async fn stop_and_start(&mut self, style: Style) -> Result<(), Failure> {
+    async fn stop_and_start(&mut self) -> Result<(), Failure> {
         let leader = self.leader.clone();
-        let Some(name) = self.cluster.others(&[&leader]).next() else { return Ok(()) };
+        let Some(name) = others(&leader).next() else { return Ok(()) };
         self.subscribe_avoiding(name).await?;
         let title = format!(
             "1. Stopping {name} with SIGTERM. It sends a shutdown event, so the alert fires \
@@ -154,36 +153,36 @@ impl<'a> Demo<'a> {
         self.run_and_print(&["ok-to-stop", name, "--wait", "1m"], &leader)?;
         // Give the watcher time to add the new streams to its inventory.
         tokio::time::sleep(2 * POLL_INTERVAL).await;
-        self.print_wrapped(0, &format!("\n{}", style.paint(Tone::Strong, &title)))?;
+        self.print_heading(&title)?;
         let begun = self.clock.now();
         self.cluster.signal(name, "TERM").map_err(failed)?;
-        self.print_events_until(name, State::Firing, begun, style).await?;
+        self.print_events_until(name, State::Firing, begun).await?;
         self.print_wrapped(
             0,
             &format!("\nIs it safe to stop {leader} as well? `metawatch ok-to-stop {leader}` says:\n"),
         )?;
         self.run_and_print(&["ok-to-stop", &leader], &leader)?;
-        self.start_again(name, begun, style).await
+        self.start_again(name, begun).await
     }
 
     /// Kills the leader with SIGKILL, so that it sends no shutdown event.
-    async fn kill_the_leader(&mut self, style: Style) -> Result<(), Failure> {
+    async fn kill_the_leader(&mut self) -> Result<(), Failure> {
         let name = self.leader.clone();
         self.subscribe_avoiding(&name).await?;
         let title = format!(
             "2. Killing the leader, {name}, with SIGKILL. NATS itself takes 2 to 4 minutes to mark it offline."
         );
-        self.print_wrapped(0, &format!("\n{}", style.paint(Tone::Strong, &title)))?;
+        self.print_heading(&title)?;
         let begun = self.clock.now();
         self.cluster.signal(&name, "KILL").map_err(failed)?;
-        self.print_events_until(&name, State::Firing, begun, style).await?;
+        self.print_events_until(&name, State::Firing, begun).await?;
         self.print_wrapped(
             0,
             "\nRunning `metawatch check`, which takes a few seconds to confirm the crash:\n",
         )?;
-        let through = self.cluster.others(&[&name]).next().unwrap_or_default();
+        let through = others(&name).next().unwrap_or_default();
         self.run_and_print(&["check"], through)?;
-        self.start_again(&name, begun, style).await
+        self.start_again(&name, begun).await
     }
 
     /// Runs a metawatch command and prints its output. `through` names the server to connect to.
@@ -195,15 +194,13 @@ impl<'a> Demo<'a> {
         Ok(())
     }
 
-    async fn start_again(&mut self, name: &str, stopped: Stamp, style: Style) -> Result<(), Failure> {
+    async fn start_again(&mut self, name: &str, stopped: Stamp) -> Result<(), Failure> {
         // First print the events that were queued while the last command ran, because they belong to the
         // outage.
         let now_ns = self.clock.now().wall_ns();
         loop {
             match self.next().await? {
-                Message::Alert(event) if is_about(&event, name) => {
-                    self.print_event(&event, stopped, style)?
-                }
+                Message::Alert(event) if is_about(&event, name) => self.print_event(&event, stopped)?,
                 Message::Heartbeat(heartbeat) if parse_wall_ns(&heartbeat.timestamp) >= Some(now_ns) => break,
                 Message::Alert(_) | Message::Heartbeat(_) => {}
             }
@@ -211,23 +208,17 @@ impl<'a> Demo<'a> {
         self.print_wrapped(0, &format!("\n   Starting {name} again …\n"))?;
         let begun = self.clock.now();
         self.cluster.boot(name).map_err(failed)?;
-        self.print_events_until(name, State::Resolved, begun, style).await?;
+        self.print_events_until(name, State::Resolved, begun).await?;
         self.wait_until_healthy().await.map(drop)
     }
 
     /// Prints the events about a peer until its alert is in this state.
-    async fn print_events_until(
-        &mut self,
-        name: &str,
-        wanted: State,
-        begun: Stamp,
-        style: Style,
-    ) -> Result<(), Failure> {
+    async fn print_events_until(&mut self, name: &str, wanted: State, begun: Stamp) -> Result<(), Failure> {
         loop {
             let Message::Alert(event) = self.next().await? else { continue };
             let is_of_this_step = (event.state == State::Resolved) == (wanted == State::Resolved);
             if is_about(&event, name) && is_of_this_step {
-                self.print_event(&event, begun, style)?;
+                self.print_event(&event, begun)?;
                 if event.state == wanted {
                     return Ok(());
                 }
@@ -237,15 +228,17 @@ impl<'a> Demo<'a> {
 
     /// Prints an alert event, unless its state, cause and number of unavailable streams and consumers are the
     /// same as in the last event printed.
-    fn print_event(&mut self, event: &Event, begun: Stamp, style: Style) -> Result<(), Failure> {
+    fn print_event(&mut self, event: &Event, begun: Stamp) -> Result<(), Failure> {
         let key = (event.state, event.cause.as_ref().map(|cause| cause.kind), event.unavailable().count());
         if self.last_printed.replace(key) == Some(key) {
             return Ok(());
         }
         let status = assessment::Status::of_event(event.reason, event.state, event.severity);
         let after = between(begun.wall_ns(), parse_wall_ns(&event.timestamp).unwrap_or(0)).as_secs_f64();
-        let head =
-            format!("   {after:>4.1} s  {}  ", style.paint(status, &format!("{:<8}", status.as_str())));
+        let head = format!(
+            "   {after:>4.1} s  {}  ",
+            self.out.style.paint(status, &format!("{:<8}", status.as_str()))
+        );
         let words = wrapped(&printable(&event.summary), WIDTH - 21);
         let mut lines = words.iter();
         self.print(&format!("{head}{}\n", lines.next().map_or("", String::as_str)))?;
@@ -272,32 +265,32 @@ impl<'a> Demo<'a> {
         let begun = self.clock.now();
         while self.clock.now().since(begun) < WAIT_MAX {
             if let Ok(Some(message)) = timeout(POLL_INTERVAL, self.messages.next()).await {
-                let is_alert = message.subject.starts_with("metawatch.alert.");
-                let alert = is_alert.then(|| serde_json::from_slice(&message.payload).ok()).flatten();
-                let heartbeat = (&*message.subject == "metawatch.heartbeat")
-                    .then(|| serde_json::from_slice(&message.payload).ok())
-                    .flatten();
-                if let Some(received) = alert.map(Message::Alert).or(heartbeat.map(Message::Heartbeat)) {
+                let received = match message.subject.as_str() {
+                    "metawatch.heartbeat" => {
+                        serde_json::from_slice(&message.payload).map(Message::Heartbeat).ok()
+                    }
+                    subject if subject.starts_with("metawatch.alert.") => {
+                        serde_json::from_slice(&message.payload).map(Message::Alert).ok()
+                    }
+                    _ => None,
+                };
+                if let Some(received) = received {
                     return Ok(received);
                 }
             }
-            if let Some((name, last)) = self.cluster.exited_process() {
-                return Err(exit_failure(&name, &last));
-            }
+            check_processes(&mut self.cluster)?;
         }
         Err(timeout_failure(&self.cluster))
     }
 
     /// Reconnects the subscriber to a server other than `name`, so that it stays connected when `name` stops.
     async fn subscribe_avoiding(&mut self, name: &str) -> Result<(), Failure> {
-        let others: Vec<&str> = self.cluster.others(&[name]).collect();
-        let urls: Vec<String> = others.into_iter().filter_map(|other| self.cluster.url(other)).collect();
-        let urls = urls.join(",");
-        (self._client, self.messages) = subscribe(&urls, &mut self.cluster).await?;
+        let urls: Vec<String> = others(name).filter_map(|other| self.cluster.url(other)).collect();
+        (self._client, self.messages) = subscribe(&urls.join(","), &mut self.cluster).await?;
         Ok(())
     }
 
-    async fn keep_running(&mut self, style: Style) -> Result<(), Failure> {
+    async fn keep_running(&mut self) -> Result<(), Failure> {
         let dir = self.cluster.dir().display().to_string();
         self.print(&format!(
             "\n{}\nIn another terminal:\n\n  \
@@ -310,7 +303,7 @@ impl<'a> Demo<'a> {
                nats sub 'metawatch.alert.>'        the same, with the nats CLI\n  \
                kill -9 $(cat $DEMO/s3.pid)         break something\n\n\
              Press Enter here to restart what you stopped, or Ctrl-C to end the demo.\n",
-            style.paint(Tone::Strong, "The cluster keeps running.")
+            self.out.style.paint(Tone::Strong, "The cluster keeps running.")
         ))?;
         let mut lines = BufReader::new(tokio::io::stdin()).lines();
         while let Ok(Some(_)) = lines.next_line().await {
@@ -338,6 +331,10 @@ impl<'a> Demo<'a> {
             }
         }
         self.out.flush()
+    }
+
+    fn print_heading(&mut self, title: &str) -> Result<(), Failure> {
+        self.print_wrapped(0, &format!("\n{}", self.out.style.paint(Tone::Strong, title)))
     }
 
     fn print(&mut self, text: &str) -> Result<(), Failure> {
@@ -369,18 +366,18 @@ async fn subscribe(urls: &str, cluster: &mut Cluster) -> Result<(Client, Subscri
         {
             return Ok((client, messages));
         }
-        if let Some((name, last)) = cluster.exited_process() {
-            return Err(exit_failure(&name, &last));
-        }
+        check_processes(cluster)?;
         tokio::time::sleep(POLL_INTERVAL / 4).await;
     }
     Err(timeout_failure(cluster))
 }
 
-fn exit_failure(name: &str, last: &str) -> Failure {
-    let message = format!("{name} stopped unexpectedly; the last line of its log: {}", printable(last));
+/// Fails if a server or the watcher has exited.
+fn check_processes(cluster: &mut Cluster) -> Result<(), Failure> {
+    let Some((name, last)) = cluster.exited_process() else { return Ok(()) };
+    let message = format!("{name} stopped unexpectedly; the last line of its log: {}", printable(&last));
     let hint = "if the version of nats-server is the cause, set NATS_SERVER to the path of another one";
-    Failure::new(FailureKind::Io, message, hint)
+    Err(Failure::new(FailureKind::Io, message, hint))
 }
 
 fn timeout_failure(cluster: &Cluster) -> Failure {

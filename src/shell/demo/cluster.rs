@@ -1,5 +1,6 @@
 //! Three nats-servers with JetStream on loopback, and a metawatch that watches them.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,16 +20,13 @@ pub(super) const USER: &str = "admin";
 /// any reason.
 pub(super) struct Cluster {
     binary: PathBuf,
-    servers: Vec<Server>,
+    /// The client port of each server.
+    ports: BTreeMap<&'static str, u16>,
+    /// The servers that were started, and that the demo hasn't stopped.
+    servers: BTreeMap<String, Process>,
     watcher: Option<Process>,
     reaper: Reaper,
     dir: TempDir,
-}
-
-struct Server {
-    name: &'static str,
-    port: u16,
-    process: Option<Process>,
 }
 
 impl Cluster {
@@ -40,16 +38,12 @@ impl Cluster {
         let ports = NAMES.map(|_| Ok((free_port()?, free_port()?)));
         let ports = ports.into_iter().collect::<io::Result<Vec<(u16, u16)>>>()?;
         let routes: Vec<u16> = ports.iter().map(|(_, route)| *route).collect();
-        let mut servers = Vec::new();
+        let mut cluster =
+            Self { binary, ports: BTreeMap::new(), servers: BTreeMap::new(), watcher: None, reaper, dir };
         for (name, (port, route)) in NAMES.into_iter().zip(ports) {
-            fs::write(
-                dir.path().join(format!("{name}.conf")),
-                configuration(dir.path(), name, port, route, &routes),
-            )?;
-            servers.push(Server { name, port, process: None });
-        }
-        let mut cluster = Self { binary, servers, watcher: None, reaper, dir };
-        for name in NAMES {
+            let dir = cluster.dir();
+            fs::write(dir.join(format!("{name}.conf")), configuration(dir, name, port, route, &routes))?;
+            cluster.ports.insert(name, port);
             cluster.boot(name)?;
         }
         fs::write(cluster.dir().join("env"), cluster.environment())?;
@@ -63,8 +57,7 @@ impl Cluster {
 
     /// Returns the address of a server.
     pub(super) fn url(&self, name: &str) -> Option<String> {
-        let server = self.servers.iter().find(|server| server.name == name)?;
-        Some(format!("nats://127.0.0.1:{}", server.port))
+        Some(format!("nats://127.0.0.1:{}", self.ports.get(name)?))
     }
 
     /// Returns the addresses of all servers, separated by commas.
@@ -72,30 +65,19 @@ impl Cluster {
         NAMES.iter().filter_map(|name| self.url(name)).collect::<Vec<_>>().join(",")
     }
 
-    /// Returns the names of all servers except these.
-    pub(super) fn others<'a>(&self, besides: &'a [&'a str]) -> impl Iterator<Item = &'static str> + 'a {
-        NAMES.into_iter().filter(|name| !besides.contains(name))
-    }
-
     /// Starts or restarts the named server.
     pub(super) fn boot(&mut self, name: &str) -> io::Result<()> {
         let config = self.dir.path().join(format!("{name}.conf"));
         let log = self.dir.path().join(format!("{name}.log"));
-        for server in self.servers.iter_mut().filter(|server| server.name == name) {
-            server.process = Some(Process::start(&self.binary, &config, &log, &mut self.reaper)?);
-        }
+        let process = Process::start(&self.binary, &config, &log, &mut self.reaper)?;
+        self.servers.insert(name.to_owned(), process);
         Ok(())
     }
 
     /// Restarts the servers that have exited, and returns their names.
     pub(super) fn restart_exited(&mut self) -> io::Result<Vec<&'static str>> {
-        let ended: Vec<&'static str> = self
-            .servers
-            .iter_mut()
-            .filter_map(|server| {
-                server.process.as_mut().is_none_or(Process::has_ended).then_some(server.name)
-            })
-            .collect();
+        let mut ended = NAMES.to_vec();
+        ended.retain(|name| self.servers.get_mut(*name).is_none_or(Process::has_ended));
         for name in &ended {
             self.wait_for_exit(name)?;
             self.boot(name)?;
@@ -105,21 +87,14 @@ impl Cluster {
 
     /// Sends a signal (`TERM`, `KILL`) to a server, and waits for it to exit.
     pub(super) fn signal(&mut self, name: &str, signal: &str) -> io::Result<()> {
-        for server in self.servers.iter().filter(|server| server.name == name) {
-            if let Some(process) = &server.process {
-                process.signal(signal)?;
-            }
+        if let Some(process) = self.servers.get(name) {
+            process.signal(signal)?;
         }
         self.wait_for_exit(name)
     }
 
     fn wait_for_exit(&mut self, name: &str) -> io::Result<()> {
-        for server in self.servers.iter_mut().filter(|server| server.name == name) {
-            if let Some(mut process) = server.process.take() {
-                process.reap(&mut self.reaper)?;
-            }
-        }
-        Ok(())
+        self.servers.remove(name).map_or(Ok(()), |mut process| process.reap(&mut self.reaper))
     }
 
     /// Starts `metawatch run` as a child process, using the current executable.
@@ -155,11 +130,9 @@ impl Cluster {
 
     /// Returns the name and the last log line of a process that has exited unexpectedly, if any.
     pub(super) fn exited_process(&mut self) -> Option<(String, String)> {
-        let servers =
-            self.servers.iter_mut().filter_map(|server| Some((server.name, server.process.as_mut()?)));
+        let servers = self.servers.iter_mut().map(|(name, process)| (name.as_str(), process));
         let watcher = self.watcher.as_mut().map(|watcher| ("metawatch", watcher));
-        let (name, _) =
-            servers.chain(watcher).find_map(|(name, process)| process.has_ended().then_some((name, ())))?;
+        let name = servers.chain(watcher).find_map(|(name, process)| process.has_ended().then_some(name))?;
         let log = fs::read_to_string(self.dir.path().join(format!("{name}.log"))).unwrap_or_default();
         let last = log.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("it wrote no log");
         Some((name.to_owned(), last.trim().to_owned()))
@@ -183,13 +156,17 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let servers = self.servers.iter_mut().filter_map(|server| server.process.take());
-        for process in servers.chain(self.watcher.take()).collect::<Vec<_>>() {
+        for process in std::mem::take(&mut self.servers).into_values().chain(self.watcher.take()) {
             // Ignore errors, because the `Reaper` helper shell kills any remaining child process when it is
             // dropped.
             drop(process.kill(&mut self.reaper));
         }
     }
+}
+
+/// Returns the names of all servers except this one.
+pub(super) fn others(name: &str) -> impl Iterator<Item = &'static str> {
+    NAMES.into_iter().filter(move |other| *other != name)
 }
 
 fn configuration(dir: &Path, name: &str, port: u16, route: u16, routes: &[u16]) -> String {

@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// A helper shell that kills the child process groups when this process exits for any reason, which it
@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 #[derive(Debug)]
 pub(crate) struct Reaper {
     shell: Child,
-    orders: Option<ChildStdin>,
 }
 
 const REAP: &str = r#"trap '' INT TERM HUP
@@ -34,7 +33,7 @@ rm -rf -- "$1"
 impl Reaper {
     /// Starts the helper shell, which also removes `dir` when it exits.
     pub(crate) fn start(dir: &Path) -> io::Result<Self> {
-        let mut shell = Command::new("sh")
+        let shell = Command::new("sh")
             .args(["-c", REAP, "reaper"])
             .arg(dir)
             .stdin(Stdio::piped())
@@ -42,12 +41,11 @@ impl Reaper {
             .stderr(Stdio::null())
             .process_group(0)
             .spawn()?;
-        let orders = shell.stdin.take();
-        Ok(Self { shell, orders })
+        Ok(Self { shell })
     }
 
     fn send(&mut self, order: char, pid: u32) -> io::Result<()> {
-        match &mut self.orders {
+        match &mut self.shell.stdin {
             Some(orders) => writeln!(orders, "{order} {pid}"),
             None => Ok(()),
         }
@@ -56,7 +54,7 @@ impl Reaper {
 
 impl Drop for Reaper {
     fn drop(&mut self) {
-        drop(self.orders.take());
+        // Waiting first closes the shell's stdin.
         self.shell.wait().ok();
     }
 }
