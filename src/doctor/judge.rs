@@ -68,37 +68,24 @@ pub(crate) const FIRST_SYSTEM_USER_HINT: &str = "connect as a user of the system
 
 /// Reports whether the polling connection's user is in the system account.
 pub(crate) fn account(facts: &AccountFacts<'_>) -> Item {
-    let named =
-        |fallback: &str| facts.name.map_or_else(|| fallback.to_owned(), |name| printable(name).into_owned());
+    let name = printable(facts.name.unwrap_or("this account"));
+    let item = |outcome, text: String| Item::new("account", outcome, text);
     match facts {
         AccountFacts { nobody_answers: true, .. } => {
-            let text = format!(
-                "{} is not the system account (no responders for $SYS requests)",
-                named("this account")
-            );
-            Item::new("account", Outcome::Failed, text).next(SYSTEM_USER_HINT)
+            let text = format!("{name} is not the system account (no responders for $SYS requests)");
+            item(Outcome::Failed, text).next(SYSTEM_USER_HINT)
         }
-        AccountFacts { heard: 0, .. } => Item::new(
-            "account",
-            Outcome::Unknown,
-            format!("no server responded in {}", named("this account")),
-        )
-        .next("check the permissions below, and look for stalled storage on the servers"),
+        AccountFacts { heard: 0, .. } => item(Outcome::Unknown, format!("no server responded in {name}"))
+            .next("check the permissions below, and look for stalled storage on the servers"),
         AccountFacts { imported: true, .. } => {
             let text = format!(
-                "{} imports the requests from the system account. It receives no shutdown events, so a stop \
-                 is only noticed when the server stops responding",
-                named("this account")
+                "{name} imports the requests from the system account. It receives no shutdown events, so a stop \
+                 is only noticed when the server stops responding"
             );
-            Item::new("account", Outcome::Note, text)
+            item(Outcome::Note, text)
         }
-        AccountFacts { .. } => {
-            let text = facts.name.map_or_else(
-                || "the system account".to_owned(),
-                |name| format!("{}, the system account", printable(name)),
-            );
-            Item::new("account", Outcome::Ok, text)
-        }
+        AccountFacts { name: Some(_), .. } => item(Outcome::Ok, format!("{name}, the system account")),
+        AccountFacts { name: None, .. } => item(Outcome::Ok, "the system account".to_owned()),
     }
 }
 
@@ -389,22 +376,16 @@ pub(crate) fn reached(report: &[u8]) -> BTreeSet<String> {
 /// Reports whether alerts reach anybody.
 pub(crate) fn arrival(reach: &Reach, prefix: &str, account: Option<&str>) -> Item {
     let subject = format!("{prefix}.alert.>");
+    let item = |outcome, text: String| Item::new("alerts", outcome, text);
     match reach {
-        Reach::Somebody(who) if who.is_empty() => {
-            Item::new("alerts", Outcome::Ok, format!("{subject} has subscribers"))
+        Reach::Somebody(who) if who.is_empty() => item(Outcome::Ok, format!("{subject} has subscribers")),
+        Reach::Somebody(who) => {
+            let subscribers = if who.len() == 1 { "a subscriber" } else { "subscribers" };
+            item(Outcome::Ok, format!("{subject} has {subscribers} ({})", join_some(who.iter().cloned())))
         }
-        Reach::Somebody(who) => Item::new(
-            "alerts",
-            Outcome::Ok,
-            format!(
-                "{subject} has {} ({})",
-                if who.len() == 1 { "a subscriber" } else { "subscribers" },
-                join_some(who.iter().cloned())
-            ),
-        ),
         Reach::Nobody => {
             let account = account.map_or_else(String::new, |account| format!(" in {}", printable(account)));
-            Item::new("alerts", Outcome::Warning, format!("{subject} has no subscribers{account}")).next(
+            item(Outcome::Warning, format!("{subject} has no subscribers{account}")).next(
                 "start metawatch forward. If your subscribers are in another account, import the subject \
                  there, or publish to that account with --alert-creds",
             )
@@ -413,11 +394,9 @@ pub(crate) fn arrival(reach: &Reach, prefix: &str, account: Option<&str>) -> Ite
         // configuration, so it is only a note.
         Reach::TooOld => {
             let why = "listing them requires nats-server 2.11 or later";
-            Item::new("alerts", Outcome::Note, format!("subscribers of {subject} are unknown, because {why}"))
+            item(Outcome::Note, format!("subscribers of {subject} are unknown, because {why}"))
         }
-        Reach::Unknown(why) => {
-            Item::new("alerts", Outcome::Unknown, format!("subscribers of {subject}: {why}"))
-        }
+        Reach::Unknown(why) => item(Outcome::Unknown, format!("subscribers of {subject}: {why}")),
     }
 }
 

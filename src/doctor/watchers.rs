@@ -159,13 +159,8 @@ impl Watchers {
             )
             .next("upgrade the remaining watchers");
         }
-        match (
-            active
-                .first()
-                .copied()
-                .or_else(|| self.heartbeat_senders.values().next().map(|(name, ..)| name.as_str())),
-            count,
-        ) {
+        let sender = self.heartbeat_senders.values().next().map(|(name, ..)| name.as_str());
+        match (active.first().copied().or(sender), count) {
             (Some(name), 1) => {
                 item(Outcome::Ok, format!("1 running ({}), version {own_version}", printable(name)))
             }

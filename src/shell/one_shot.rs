@@ -48,10 +48,9 @@ pub(crate) enum ObserveUntil<'a> {
     },
 }
 
-/// An observation, with the pipeline and connection that a command needs for further requests.
+/// An observation, with the connection that a command needs for further requests.
 pub(crate) struct ObservationResult {
     pub(crate) observation: Observation,
-    pub(crate) pipeline: Pipeline,
     /// The settings for further connections, which prefer the server that was used last.
     pub(crate) connection: ConnectConfig,
     /// The connection that was used for polling, which is still open.
@@ -72,9 +71,10 @@ pub(crate) async fn observe_within(
         OneShotObserver { watcher_prefix, ..OneShotObserver::new(config, settings, how, deadline) };
     let done = tokio::time::timeout(observer.deadline, observer.run()).await;
     let observation = observer.finish(done.ok())?;
+    // Skip the destructors. The process is about to exit, and the OS frees the memory faster.
+    std::mem::forget(observer.pipeline);
     Ok(ObservationResult {
         observation,
-        pipeline: observer.pipeline,
         nats: observer.nats,
         connection: ConnectConfig {
             preferred: observer.server,
@@ -86,7 +86,7 @@ pub(crate) async fn observe_within(
 
 /// Polls the servers for a one-shot command. It can be cancelled at any time without losing the result of the
 /// last successful poll.
-pub(crate) struct OneShotObserver<'a> {
+struct OneShotObserver<'a> {
     config: ConnectConfig,
     how: ObserveUntil<'a>,
     deadline: Duration,
@@ -105,7 +105,7 @@ pub(crate) struct OneShotObserver<'a> {
 }
 
 impl<'a> OneShotObserver<'a> {
-    pub(crate) fn new(
+    fn new(
         config: &ConnectConfig,
         settings: Settings,
         how: ObserveUntil<'a>,
@@ -176,7 +176,7 @@ impl<'a> OneShotObserver<'a> {
 
     /// Returns the result so far. `done` is the result of [`Self::run`], or `None` if the deadline cancelled
     /// it.
-    pub(crate) fn finish(&mut self, done: Option<Result<(), Failure>>) -> Result<Observation, Failure> {
+    fn finish(&mut self, done: Option<Result<(), Failure>>) -> Result<Observation, Failure> {
         let is_cut_short = done.transpose()?.is_none();
         let deadline = humantime::format_duration(self.deadline);
         let step = self.last.take().ok_or_else(|| {

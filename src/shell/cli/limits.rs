@@ -84,16 +84,17 @@ pub(crate) enum Chosen {
 }
 
 fn chosen(word: &str) -> Result<Chosen, String> {
+    let codes = || CHECKS.iter().map(|check| check.code);
     match word.trim() {
-        "default" => return Ok(Chosen::Usual),
-        "all" => return Ok(Chosen::All),
-        _ => {}
+        "default" => Ok(Chosen::Usual),
+        "all" => Ok(Chosen::All),
+        word => codes().find(|code| code.eq_ignore_ascii_case(word)).map(Chosen::One).ok_or_else(|| {
+            format!(
+                "there is no such check; choose from {}, default and all",
+                Vec::from_iter(codes()).join(", ")
+            )
+        }),
     }
-    let check = CHECKS.iter().find(|check| check.code.eq_ignore_ascii_case(word.trim()));
-    check.map(|check| Chosen::One(check.code)).ok_or_else(|| {
-        let codes: Vec<&str> = CHECKS.iter().map(|check| check.code).collect();
-        format!("there is no such check; choose from {}, default and all", codes.join(", "))
-    })
 }
 
 impl LimitFlags {

@@ -61,7 +61,7 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
     let screen = out.columns();
     let (list, names) = block_on(async {
         let how = ObserveUntil::UntilSettled { progress: &mut |message| invocation.note(message) };
-        let ObservationResult { observation, connection, nats, .. } =
+        let ObservationResult { observation, connection, nats } =
             one_shot::observe_within(&config, settings, how, None, &flags.prefix).await?;
         let mut watcher = match nats {
             Some(nats) => report_for(&nats, &flags.prefix, &observation.step.view).await.unwrap_or_default(),

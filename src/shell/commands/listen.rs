@@ -101,55 +101,45 @@ pub(super) fn run(args: &ListenArgs, invocation: &Invocation<'_>, out: &mut Out)
 }
 
 fn print(reported: ListenEvent<'_>, args: &ListenArgs, out: &mut Out) -> Result<(), Failure> {
-    let text = match (reported, args.format) {
+    match (reported, args.format) {
         (ListenEvent::Alert { subject, raw, event }, LineFormat::Json) => {
-            lines::heard_as_json(subject, raw, &event)?
+            out.write(&lines::heard_as_json(subject, raw, &event)?)?
         }
-        (ListenEvent::Alert { event, .. }, LineFormat::Text) => lines::as_text(&event, out.style),
+        (ListenEvent::Alert { event, .. }, LineFormat::Text) => {
+            out.write(&lines::as_text(&event, out.style))?
+        }
         (ListenEvent::Missed { at, subject, incident }, LineFormat::Json) => {
-            lines::missed_as_json(at, subject, incident)?
+            out.write(&lines::missed_as_json(at, subject, incident)?)?
         }
         (ListenEvent::Missed { at, incident, .. }, LineFormat::Text) => {
-            lines::missed_as_text(at, incident, out.style)
+            out.write(&lines::missed_as_text(at, incident, out.style))?
         }
         (ListenEvent::Begun { subject, server }, _) => {
-            report::note(&format!("listening on {subject} at {server}"));
-            return Ok(());
+            report::note(&format!("listening on {subject} at {server}"))
         }
-        (ListenEvent::First(_), _) if args.heartbeats => return Ok(()),
-        (ListenEvent::First(heartbeat), _) => {
-            report::note(&lines::watched_by(heartbeat));
-            return Ok(());
+        (ListenEvent::First(_), _) if args.heartbeats => {}
+        (ListenEvent::First(heartbeat), _) => report::note(&lines::watched_by(heartbeat)),
+        (ListenEvent::Heartbeat(_), _) if !args.heartbeats => {}
+        (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => {
+            out.write(&json::document(&heartbeat, false)?)?
         }
-        (ListenEvent::Heartbeat(_), _) if !args.heartbeats => return Ok(()),
-        (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => json::document(&heartbeat, false)?,
         (ListenEvent::Heartbeat(heartbeat), LineFormat::Text) => {
-            lines::heartbeat_as_text(&heartbeat, out.style)
+            out.write(&lines::heartbeat_as_text(&heartbeat, out.style))?
         }
         (ListenEvent::Unreadable { subject, detail }, _) => {
-            report::warn(&format!("cannot read a message on {subject}: {detail}"));
-            return Ok(());
+            report::warn(&format!("cannot read a message on {subject}: {detail}"))
         }
         (ListenEvent::Quiet { system, since, duration }, _) => {
-            report::warn(&lines::quiet(system.as_deref(), since, duration));
-            return Ok(());
+            report::warn(&lines::quiet(system.as_deref(), since, duration))
         }
         (ListenEvent::BackAgain { system, formerly }, _) => {
-            report::note(&lines::back_again(system, formerly));
-            return Ok(());
+            report::note(&lines::back_again(system, formerly))
         }
-        (ListenEvent::TooManySystems, _) => {
-            report::warn(
-                "more than 64 systems are publishing on these subjects. All alerts are shown, but missing \
-                 heartbeats are reported for only 64 systems. Use --prefix to listen to fewer",
-            );
-            return Ok(());
-        }
-        (ListenEvent::OtherSender(other_sender), _) => {
-            report::warn(&lines::other_sender(other_sender));
-            return Ok(());
-        }
-    };
-    out.write(&text)?;
+        (ListenEvent::TooManySystems, _) => report::warn(
+            "more than 64 systems are publishing on these subjects. All alerts are shown, but missing \
+             heartbeats are reported for only 64 systems. Use --prefix to listen to fewer",
+        ),
+        (ListenEvent::OtherSender(other_sender), _) => report::warn(&lines::other_sender(other_sender)),
+    }
     out.flush()
 }

@@ -105,14 +105,12 @@ pub(super) fn observe_and_then(
     }
     let config = invocation.config()?;
     let settings = settings(monitor(config.name.clone(), instance()));
-    let ObservationResult { observation, pipeline, connection, .. } = block_on(async {
-        let result = one_shot::observe_within(&config, settings, how, deadline, prefix).await?;
-        if let Some(nats) = &result.nats {
-            then(nats, &result.observation.step).await;
+    block_on(async {
+        let ObservationResult { observation, connection, nats } =
+            one_shot::observe_within(&config, settings, how, deadline, prefix).await?;
+        if let Some(nats) = &nats {
+            then(nats, &observation.step).await;
         }
-        Ok(result)
-    })?;
-    // Skip the destructors. The process is about to exit, and the OS frees the memory faster.
-    std::mem::forget(pipeline);
-    Ok((observation, Some(connection)))
+        Ok((observation, Some(connection)))
+    })
 }
