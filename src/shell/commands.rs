@@ -12,15 +12,12 @@ mod doctor;
 mod example;
 mod explain;
 mod forward;
-mod health;
 mod history;
 mod impact;
-mod invocation;
 mod listen;
 mod observe;
 mod ok_to_stop;
 mod panic;
-mod planned;
 mod replay;
 mod run;
 mod runtime;
@@ -33,14 +30,14 @@ use std::path::PathBuf;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::base::failure::Failure;
-use crate::message::Event;
+use crate::message::{Event, PREFIX};
 use crate::present::report::json;
 use crate::shell::cli::{self, OutputFlags, Refused, RuleFlags, VERSION, help};
+use crate::shell::forward::ForwardArgs;
 use crate::shell::log_queue;
-use crate::shell::nats::config::{ConnectFlags, Env};
+use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env};
 use crate::shell::service_manager::StatusLine;
 use crate::shell::terminal::report::{self, Out};
-use invocation::Invocation;
 
 #[derive(Debug, Parser)]
 #[command(name = "metawatch", version = VERSION, about, after_help = help::TOP, after_long_help = help::TOP_LONG)]
@@ -84,7 +81,7 @@ pub(crate) enum Action {
     Listen(listen::ListenArgs),
     /// Send alerts to Alertmanager, PagerDuty, Slack or webhooks
     #[command(display_order = 8, after_help = help::FORWARD, after_long_help = help::FORWARD_LONG)]
-    Forward(Box<forward::ForwardArgs>),
+    Forward(Box<ForwardArgs>),
     /// List the streams and consumers that are unavailable or degraded
     #[command(display_order = 5, after_help = impact::HELP)]
     Impact(impact::ImpactArgs),
@@ -119,6 +116,33 @@ pub(crate) enum Action {
         #[arg(long, value_name = "DIR")]
         prefix: Option<PathBuf>,
     },
+}
+
+/// The global flags and the environment, which every command receives.
+struct Invocation<'a> {
+    connect: &'a ConnectFlags,
+    env: &'a Env,
+    /// Whether to report only warnings and errors.
+    quiet: bool,
+}
+
+impl Invocation<'_> {
+    fn config(&self) -> Result<ConnectConfig, Failure> {
+        ConnectConfig::resolve(self.connect, self.env)
+    }
+
+    /// Reports progress on stderr, unless `--quiet` is given.
+    fn note(&self, message: &str) {
+        if !self.quiet {
+            report::note(message);
+        }
+    }
+
+    /// Returns the watcher name to use in commands that don't connect to NATS.
+    fn name(&self) -> String {
+        let variable = || self.env.variable("METAWATCH_CONNECTION_NAME").map(str::to_owned);
+        self.connect.connection_name.clone().or_else(variable).unwrap_or_else(|| PREFIX.to_owned())
+    }
 }
 
 impl CommandLine {
@@ -157,7 +181,7 @@ impl Action {
             Self::Check(args) => check::run(&args, invocation, out),
             Self::View(args) => view::run(&args, invocation, out).map(|()| 0),
             Self::Replay(args) => replay::run(&args, invocation, out).map(|()| 0),
-            Self::Listen(args) => listen::run(&invocation.config()?, &args, invocation.quiet, out),
+            Self::Listen(args) => listen::run(&args, invocation, out),
             Self::Forward(args) => forward::run(*args, invocation, out),
             Self::Impact(args) => impact::run(&args, invocation, out),
             Self::OkToStop(args) => ok_to_stop::run(args, invocation, out),
@@ -176,44 +200,38 @@ impl Action {
 /// then on, a panic in any thread ends the process.
 #[doc(hidden)]
 pub fn main(words: &[OsString], env: &Env) -> u8 {
-    match CommandLine::read(words) {
-        Ok(line) => {
-            if line.action.as_ref().is_some_and(Action::is_service) {
-                log_queue::start();
-            }
-            report::trace(&line.output, env);
-            panic::exit_on_panic(line.action.as_ref().map_or(1, Action::failure_code));
-            let code = execute(line, env);
-            log_queue::finish();
-            code
-        }
+    let CommandLine { action, connect, output } = match CommandLine::read(words) {
+        Ok(line) => line,
         Err(Refused { error, code }) => {
             report::refused(&error, env);
-            code
+            return code;
         }
-    }
-}
-
-/// Runs the command that was given, and returns the exit code.
-pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env: &Env) -> u8 {
-    let invocation = Invocation { connect: &connect, env, quiet: output.quiet };
-    let mut out = Out::stdout(output.color, env);
+    };
     let failure_code = action.as_ref().map_or(1, Action::failure_code);
     let is_service = action.as_ref().is_some_and(Action::is_service);
+    if is_service {
+        log_queue::start();
+    }
+    report::trace(&output, env);
+    panic::exit_on_panic(failure_code);
+    let invocation = Invocation { connect: &connect, env, quiet: output.quiet };
+    let mut out = Out::stdout(output.color, env);
     let done = match action {
         Some(action) => action.run(&invocation, &mut out),
         None => out.write(&command_line().render_help().to_string()).map(|()| 0),
     };
-    done.and_then(|code| out.flush().map(|()| code)).unwrap_or_else(|failure| {
+    let code = done.and_then(|code| out.flush().map(|()| code)).unwrap_or_else(|failure| {
         report::failed(&failure);
         if is_service {
             StatusLine::of(env).show_failure(&failure);
         }
         failure_code
-    })
+    });
+    log_queue::finish();
+    code
 }
 
 /// Returns the clap definition of all commands, for parsing, completions and documentation.
 fn command_line() -> clap::Command {
-    cli::with_short_help(cli::with_connection(CommandLine::command()))
+    cli::with_short_help(cli::variables::configure(cli::with_connection(CommandLine::command())))
 }

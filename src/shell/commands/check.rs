@@ -7,9 +7,8 @@ use clap::{Args, ValueEnum};
 use futures_util::future::OptionFuture;
 use tokio::time::timeout;
 
-use super::health;
-use super::invocation::Invocation;
-use super::observe::{AssetFlags, PollDepth, list, observe_and_then, with_connection};
+use super::Invocation;
+use super::observe::{AssetFlags, list, observe_and_then, with_connection};
 use super::settings::rules;
 use crate::base::failure::Failure;
 use crate::base::name::ShortNames;
@@ -17,6 +16,7 @@ use crate::decide::check::ASSETS_BROKEN;
 use crate::decide::watcher_report::NoResponse;
 use crate::inspect::Inspection;
 use crate::inspect::health::HealthChecks;
+use crate::observe::asset_snapshot::TargetServer;
 use crate::pipeline::Step;
 use crate::present::assets::AssetOverview;
 use crate::present::report::{CheckReport, Report, json, nagios, prometheus, text};
@@ -26,28 +26,32 @@ use crate::shell::cli::{RuleFlags, SelectionFlags, UNKNOWN, values};
 use crate::shell::clock::Clock;
 use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::connect::FailoverHandle;
+use crate::shell::nats::health;
+use crate::shell::one_shot::ObserveUntil;
 use crate::shell::terminal::report::{self, Out};
+
+/// How long a server may take for each reply of its health check.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The flags of `metawatch check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
     /// Check this file (- is stdin) instead of querying the servers: a recording, an audit archive, /jsz, or the
     /// output of `nats server report jetstream` or `nats server request jetstream`
-    #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
+    #[arg(long, env = "METAWATCH_FROM", value_name = "FILE|-")]
     from: Option<PathBuf>,
     /// Output format [default: text on a terminal, else nagios]
-    #[arg(long, env = "METAWATCH_CHECK_FORMAT", hide_env_values = true, value_name = "FORMAT", value_enum)]
+    #[arg(long, env = "METAWATCH_CHECK_FORMAT", value_name = "FORMAT", value_enum)]
     format: Option<CheckFormat>,
     /// Write the result to this file instead of stdout, atomically
-    #[arg(long, env = "METAWATCH_OUTFILE", hide_env_values = true, value_name = "FILE")]
-    #[arg(hide_short_help = true)]
+    #[arg(long, env = "METAWATCH_OUTFILE", value_name = "FILE", hide_short_help = true)]
     outfile: Option<PathBuf>,
     #[command(flatten)]
     selection: SelectionFlags,
     #[command(flatten)]
     pub(crate) rules: RuleFlags,
     /// Stop after this time and report the result so far (no limit by default). For Nagios, use 9s
-    #[arg(long, env = "METAWATCH_DEADLINE", hide_env_values = true, value_name = "DURATION")]
+    #[arg(long, env = "METAWATCH_DEADLINE", value_name = "DURATION")]
     #[arg(value_parser = values::interval, conflicts_with = "from")]
     deadline: Option<Duration>,
     #[command(flatten)]
@@ -68,10 +72,10 @@ enum CheckFormat {
 }
 
 pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let usual =
-        if out.is_terminal() && args.outfile.is_none() { CheckFormat::Text } else { CheckFormat::Nagios };
-    let format = args.format.unwrap_or(usual);
-    let screen = out.is_terminal().then(|| out.columns());
+    // The width of the terminal, if the report goes there.
+    let screen = out.columns().filter(|_| args.outfile.is_none());
+    let format =
+        args.format.unwrap_or(if screen.is_some() { CheckFormat::Text } else { CheckFormat::Nagios });
     let (report, assets, names, failure) = match check_report(args, format, invocation, screen) {
         Ok((report, assets, names)) => (report, assets, names, None),
         Err(failure) => (
@@ -85,15 +89,15 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
     // between scrapes.
     let whole = !args.selection.problems || format == CheckFormat::Prometheus;
     let report = if whole { report } else { report.only_problems() };
-    let (result, style) = (Report { check: &report, assets: &assets }, out.style());
+    let (result, style) = (Report { check: &report, assets: &assets }, out.style);
     let text = match format {
         CheckFormat::Nagios => nagios::render(result),
-        CheckFormat::Json => json::document(&result, out.is_terminal())?,
+        CheckFormat::Json => json::document(&result, out.is_terminal)?,
         CheckFormat::Prometheus => prometheus::render(result),
-        CheckFormat::Text if out.is_terminal() && args.outfile.is_none() => {
-            folded(&text::render_with_names(result, style, &names), out.columns())
-        }
-        CheckFormat::Text => text::render(result, style),
+        CheckFormat::Text => match screen {
+            Some(columns) => folded(&text::render_with_names(result, style, &names), columns),
+            None => text::render(result, style),
+        },
     };
     match &args.outfile {
         Some(path) => report::write_file(path, &text)?,
@@ -101,7 +105,7 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
     }
     match failure {
         // The report on the terminal already includes the error, so print only the hint.
-        Some(failure) if format == CheckFormat::Text && out.is_terminal() && args.outfile.is_none() => {
+        Some(failure) if format == CheckFormat::Text && screen.is_some() => {
             out.flush()?;
             report::hint(&failure);
             Ok(UNKNOWN)
@@ -124,22 +128,22 @@ fn check_report(
 ) -> Result<(CheckReport, AssetOverview, ShortNames), Failure> {
     let only_problems = matches!(format, CheckFormat::Nagios | CheckFormat::Text);
     let (clock, deadline) = (Clock::new(), args.deadline);
-    let (began, depth) = (clock.now(), PollDepth::Verdict(deadline));
+    let (began, prefix) = (clock.now(), args.assets.prefix());
     let left = || deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
     let groups = &args.selection.groups;
     let is_about_assets = args.assets.wanted().is_some() && ASSETS_BROKEN.is_chosen(&rules(&args.rules));
     let (mut watcher_reply, mut health) = (Ok(Default::default()), HealthChecks::default());
     let query = async |handle: &FailoverHandle, step: &Step| {
-        let alerts =
-            timeout(left().unwrap_or(Duration::MAX), report_for(handle, args.assets.prefix(), &step.view));
+        let alerts = timeout(left().unwrap_or(Duration::MAX), report_for(handle, prefix, &step.view));
         let checks = OptionFuture::from(
-            is_about_assets.then(|| health::request(handle, HealthChecks::targets(step, groups), left())),
+            is_about_assets.then(|| check_health(handle, HealthChecks::targets(step, groups), left())),
         );
         let (alerts, checks) = tokio::join!(alerts, checks);
         (watcher_reply, health) = (alerts.unwrap_or(Err(NoResponse::TimedOut)), checks.unwrap_or_default());
     };
+    let how = ObserveUntil::UntilSettled { progress: &mut |message| invocation.note(message) };
     let (observation, connection) =
-        observe_and_then(args.from.as_deref(), &args.rules, invocation, depth, args.assets.prefix(), query)?;
+        observe_and_then(args.from.as_deref(), &args.rules, invocation, how, deadline, prefix, query)?;
     let inspection = Inspection::new(observation, watcher_reply, health, groups, rules(&args.rules))?;
     let connected = connection.as_ref();
     let listed = list(&inspection, &args.assets, connected.filter(|_| inspection.needs_listing()), left)?;
@@ -150,4 +154,24 @@ fn check_report(
     // Skip the destructors. The process is about to exit, and the OS frees the memory faster.
     std::mem::forget(conclusion);
     Ok((report, assets, names))
+}
+
+/// Requests a health check from each target. `left` is the time remaining until `--deadline`.
+async fn check_health(
+    handle: &FailoverHandle,
+    targets: Vec<TargetServer>,
+    left: Option<Duration>,
+) -> HealthChecks {
+    if targets.is_empty() {
+        return HealthChecks::default();
+    }
+    let checks = async {
+        let responses = health::list_and_check(handle, &targets, Clock::new(), HEALTH_TIMEOUT).await;
+        responses.into_iter().map(|response| response.check).collect()
+    };
+    let checks = timeout(left.unwrap_or(Duration::MAX), checks).await;
+    let checks = checks.unwrap_or_else(|_| {
+        vec![Err("the health check did not finish before --deadline".to_owned()); targets.len()]
+    });
+    HealthChecks(targets.into_iter().zip(checks).collect())
 }

@@ -2,12 +2,12 @@
 
 use clap::{Args, ValueEnum};
 
-use super::invocation::Invocation;
+use super::Invocation;
 use super::run::RunArgs;
 use super::runtime::{block_on, stop_signal};
 use crate::base::failure::Failure;
 use crate::doctor::permission_fix::PermissionFix;
-use crate::doctor::text::{self, Users};
+use crate::doctor::text;
 use crate::doctor::{Connection, DoctorReport, Item, Outcome, rights};
 use crate::present::report::json;
 use crate::shell::daemon::RunConfig;
@@ -21,7 +21,7 @@ use crate::watcher::daemon::Mode;
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
     /// How to print the findings
-    #[arg(long, env = "METAWATCH_DOCTOR_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(long, env = "METAWATCH_DOCTOR_FORMAT", value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = DoctorFormat::Text)]
     format: DoctorFormat,
     #[command(flatten)]
@@ -45,7 +45,7 @@ enum DoctorFormat {
 pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
     let config = invocation.config()?;
     let watcher = args.run.config(&config, invocation.env)?;
-    let (style, format) = (out.style(), args.format);
+    let (style, format) = (out.style, args.format);
     let mut items = Vec::new();
     let mut write_error = None;
     let mut emit = |item: Item| {
@@ -76,7 +76,7 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
                 + &permission_fixes(&report, &config, &watcher, &examined.unwrap_or_default().users)?
                 + &text::end(&report, style)
         }
-        DoctorFormat::Json => json::document(&report, out.is_terminal())?,
+        DoctorFormat::Json => json::document(&report, out.is_terminal)?,
     };
     out.write(&end)?;
     Ok(report.code)
@@ -105,17 +105,16 @@ fn permission_fixes(
         let is_missing_permission = |item: &Item| item.is_about(connection) && !item.outcome.is_well();
         if report.items.iter().any(is_missing_permission) {
             let user = block_on(async { Ok(connect::jwt_user(&config.auth).await) })?;
-            let users = user.map_or(Users::Configured, Users::Jwt);
             let grants =
                 report.items.iter().filter(|item| item.is_about(connection)).flat_map(|item| &item.add);
             let denied_operations = grants.map(|grant| grant.operation).collect();
-            text += &PermissionFix {
+            let fix = PermissionFix {
                 connection,
                 needed: &rights,
                 denied_operations,
                 info: infos.get(&connection),
-            }
-            .text(&users);
+            };
+            text += &fix.text(user.as_ref());
         }
     }
     Ok(text)

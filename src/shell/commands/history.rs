@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 
-use super::invocation::Invocation;
+use super::Invocation;
 use super::runtime::block_on;
 use crate::base::code;
 use crate::base::failure::{Failure, FailureKind};
@@ -47,14 +47,14 @@ This needs a running watcher, which keeps up to 1,000 incidents for 30 days.";
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {
     /// Hide incidents that were resolved before this: a duration such as 24h, or an RFC 3339 time
-    #[arg(long, env = "METAWATCH_SINCE", hide_env_values = true, value_name = "WHEN", value_parser = since)]
+    #[arg(long, env = "METAWATCH_SINCE", value_name = "WHEN", value_parser = since)]
     since: Option<String>,
     /// Output format: text or json
-    #[arg(long, env = "METAWATCH_HISTORY_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(long, env = "METAWATCH_HISTORY_FORMAT", value_name = "FORMAT")]
     #[arg(value_enum, default_value = "text", hide_possible_values = true)]
     format: LineFormat,
     /// Subject prefix of the watchers (their --prefix)
-    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
+    #[arg(long, env = "METAWATCH_PREFIX")]
     #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     #[arg(hide_short_help = true)]
     prefix: String,
@@ -81,13 +81,11 @@ pub(super) fn run(args: HistoryArgs, invocation: &Invocation<'_>, out: &mut Out)
         let count = reply.left_out;
         report::warn(&format!("the {count} least severe incidents do not fit into the reply: use --since"));
     }
-    let text = match format {
-        LineFormat::Json => json::document(&reply, out.is_terminal())?,
-        LineFormat::Text if reply.incidents.is_empty() && reply.left_out == 0 => {
-            "no incidents recorded\n".to_owned()
-        }
-        LineFormat::Text if out.is_terminal() => folded(&outages(&reply.incidents), out.columns()),
-        LineFormat::Text => outages(&reply.incidents),
+    let text = match (format, out.columns()) {
+        (LineFormat::Json, _) => json::document(&reply, out.is_terminal)?,
+        _ if reply.incidents.is_empty() && reply.left_out == 0 => "no incidents recorded\n".to_owned(),
+        (LineFormat::Text, Some(columns)) => folded(&outages(&reply.incidents), columns),
+        (LineFormat::Text, None) => outages(&reply.incidents),
     };
     out.write(&text).map(|()| 0)
 }

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use tokio::sync::Notify;
 
+use super::Invocation;
 use super::runtime::{block_on, stop_signal};
 use crate::base::failure::Failure;
 use crate::message::State;
 use crate::present::report::{json, lines};
 use crate::shell::cli::{LineFormat, values};
-use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::listen::{self, ListenEnd, ListenEvent, ListenOptions};
 use crate::shell::terminal::report::{self, Out};
 
@@ -18,64 +19,52 @@ use crate::shell::terminal::report::{self, Out};
 #[derive(Debug, Args)]
 pub(crate) struct ListenArgs {
     /// How to print events
-    #[arg(long, env = "METAWATCH_LISTEN_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(long, env = "METAWATCH_LISTEN_FORMAT", value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = LineFormat::Text)]
     format: LineFormat,
     /// Print heartbeats as well
-    #[arg(long, env = "METAWATCH_HEARTBEATS", hide_env_values = true)]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "METAWATCH_HEARTBEATS")]
     heartbeats: bool,
     /// Stop after this many alerts
-    #[arg(long, env = "METAWATCH_COUNT", hide_env_values = true, value_name = "N")]
+    #[arg(long, env = "METAWATCH_COUNT", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..), hide_short_help = true)]
     count: Option<u64>,
     /// Stop after one alert: the same as --count 1
-    #[arg(long, env = "METAWATCH_ONCE", hide_env_values = true, conflicts_with = "count")]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "METAWATCH_ONCE", conflicts_with = "count")]
     once: bool,
     /// Print and count only alerts with this state
-    #[arg(long, env = "METAWATCH_LISTEN_STATE", hide_env_values = true, value_name = "STATE", value_enum)]
-    state: Option<StateWord>,
+    #[arg(long, env = "METAWATCH_LISTEN_STATE", value_name = "STATE", value_enum)]
+    state: Option<State>,
     /// Stop after this time; the exit code is 1 if no alert arrived, or fewer than --count
-    #[arg(long = "for", env = "METAWATCH_LISTEN_FOR", hide_env_values = true, value_name = "DURATION")]
+    #[arg(long = "for", env = "METAWATCH_LISTEN_FOR", value_name = "DURATION")]
     #[arg(value_parser = values::positive)]
     within: Option<Duration>,
     /// Subject prefix for alerts and heartbeats
-    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
+    #[arg(long, env = "METAWATCH_PREFIX")]
     #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
     #[arg(hide_short_help = true)]
     prefix: String,
 }
 
-/// Where an alert stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum StateWord {
-    /// There is evidence of a fault, but it is not confirmed yet.
-    Suspected,
-    /// The fault is confirmed.
-    Firing,
-    /// The fault is over.
-    Resolved,
-}
+impl ValueEnum for State {
+    fn value_variants<'a>() -> &'a [Self] {
+        &[Self::Suspected, Self::Firing, Self::Resolved]
+    }
 
-impl From<StateWord> for State {
-    fn from(word: StateWord) -> Self {
-        match word {
-            StateWord::Suspected => Self::Suspected,
-            StateWord::Firing => Self::Firing,
-            StateWord::Resolved => Self::Resolved,
-        }
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(match self {
+            Self::Suspected => PossibleValue::new("suspected")
+                .help("There is evidence of a fault, but it is not confirmed yet"),
+            Self::Firing => PossibleValue::new("firing").help("The fault is confirmed"),
+            Self::Resolved => PossibleValue::new("resolved").help("The fault is over"),
+        })
     }
 }
 
 /// Prints the events that watchers publish, and returns the exit code. Stops on SIGINT or SIGTERM, at the
 /// `--count` or `--for` limit, or when stdout is closed.
-pub(super) fn run(
-    config: &ConnectConfig,
-    args: &ListenArgs,
-    quiet: bool,
-    out: &mut Out,
-) -> Result<u8, Failure> {
+pub(super) fn run(args: &ListenArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
+    let config = invocation.config()?;
     let over = Notify::new();
     let shutdown = async {
         tokio::select! {
@@ -86,7 +75,7 @@ pub(super) fn run(
     let mut write_error = None;
     let mut on_event = |reported: ListenEvent<'_>| {
         let is_informational = matches!(reported, ListenEvent::Begun { .. } | ListenEvent::First(_));
-        if is_informational && quiet {
+        if is_informational && invocation.quiet {
             return;
         }
         if let Err(failure) = print(reported, args, out) {
@@ -97,8 +86,8 @@ pub(super) fn run(
         }
     };
     let count = if args.once { Some(1) } else { args.count };
-    let options = ListenOptions { count, state: args.state.map(Into::into), within: args.within };
-    let end = block_on(listen::listen(config, &args.prefix, options, shutdown, &mut on_event))?;
+    let options = ListenOptions { count, state: args.state, within: args.within };
+    let end = block_on(listen::listen(&config, &args.prefix, options, shutdown, &mut on_event))?;
     if let Some(failure) = write_error {
         return Err(failure);
     }
@@ -112,55 +101,45 @@ pub(super) fn run(
 }
 
 fn print(reported: ListenEvent<'_>, args: &ListenArgs, out: &mut Out) -> Result<(), Failure> {
-    let text = match (reported, args.format) {
+    match (reported, args.format) {
         (ListenEvent::Alert { subject, raw, event }, LineFormat::Json) => {
-            lines::heard_as_json(subject, raw, &event)?
+            out.write(&lines::heard_as_json(subject, raw, &event)?)?
         }
-        (ListenEvent::Alert { event, .. }, LineFormat::Text) => lines::as_text(&event, out.style()),
+        (ListenEvent::Alert { event, .. }, LineFormat::Text) => {
+            out.write(&lines::as_text(&event, out.style))?
+        }
         (ListenEvent::Missed { at, subject, incident }, LineFormat::Json) => {
-            lines::missed_as_json(at, subject, incident)?
+            out.write(&lines::missed_as_json(at, subject, incident)?)?
         }
         (ListenEvent::Missed { at, incident, .. }, LineFormat::Text) => {
-            lines::missed_as_text(at, incident, out.style())
+            out.write(&lines::missed_as_text(at, incident, out.style))?
         }
         (ListenEvent::Begun { subject, server }, _) => {
-            report::note(&format!("listening on {subject} at {server}"));
-            return Ok(());
+            report::note(&format!("listening on {subject} at {server}"))
         }
-        (ListenEvent::First(_), _) if args.heartbeats => return Ok(()),
-        (ListenEvent::First(heartbeat), _) => {
-            report::note(&lines::watched_by(heartbeat));
-            return Ok(());
+        (ListenEvent::First(_), _) if args.heartbeats => {}
+        (ListenEvent::First(heartbeat), _) => report::note(&lines::watched_by(heartbeat)),
+        (ListenEvent::Heartbeat(_), _) if !args.heartbeats => {}
+        (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => {
+            out.write(&json::document(&heartbeat, false)?)?
         }
-        (ListenEvent::Heartbeat(_), _) if !args.heartbeats => return Ok(()),
-        (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => json::document(&heartbeat, false)?,
         (ListenEvent::Heartbeat(heartbeat), LineFormat::Text) => {
-            lines::heartbeat_as_text(&heartbeat, out.style())
+            out.write(&lines::heartbeat_as_text(&heartbeat, out.style))?
         }
         (ListenEvent::Unreadable { subject, detail }, _) => {
-            report::warn(&format!("cannot read a message on {subject}: {detail}"));
-            return Ok(());
+            report::warn(&format!("cannot read a message on {subject}: {detail}"))
         }
         (ListenEvent::Quiet { system, since, duration }, _) => {
-            report::warn(&lines::quiet(system.as_deref(), since, duration));
-            return Ok(());
+            report::warn(&lines::quiet(system.as_deref(), since, duration))
         }
         (ListenEvent::BackAgain { system, formerly }, _) => {
-            report::note(&lines::back_again(system, formerly));
-            return Ok(());
+            report::note(&lines::back_again(system, formerly))
         }
-        (ListenEvent::TooManySystems, _) => {
-            report::warn(
-                "more than 64 systems are publishing on these subjects. All alerts are shown, but missing \
-                 heartbeats are reported for only 64 systems. Use --prefix to listen to fewer",
-            );
-            return Ok(());
-        }
-        (ListenEvent::OtherSender(other_sender), _) => {
-            report::warn(&lines::other_sender(other_sender));
-            return Ok(());
-        }
-    };
-    out.write(&text)?;
+        (ListenEvent::TooManySystems, _) => report::warn(
+            "more than 64 systems are publishing on these subjects. All alerts are shown, but missing \
+             heartbeats are reported for only 64 systems. Use --prefix to listen to fewer",
+        ),
+        (ListenEvent::OtherSender(other_sender), _) => report::warn(&lines::other_sender(other_sender)),
+    }
     out.flush()
 }

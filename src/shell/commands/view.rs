@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::invocation::Invocation;
-use super::observe::{AssetFlags, PollDepth, list, observe_and_then, with_connection};
+use super::Invocation;
+use super::observe::{AssetFlags, list, observe_and_then, with_connection};
 use super::runtime::{block_on, leave_signal};
-use super::settings::{instance, monitor, one_shot_settings, rules};
+use super::settings::{instance, monitor, rules};
 use crate::base::extended::Extended;
 use crate::base::failure::Failure;
+use crate::base::rules::Rules;
+use crate::decide::alert::AlertRules;
 use crate::inspect::Inspection;
 use crate::inspect::health::HealthChecks;
 use crate::pipeline::{Settings, Step};
@@ -23,6 +25,7 @@ use crate::shell::cli::{RuleFlags, SelectionFlags, values};
 use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
+use crate::shell::one_shot::ObserveUntil;
 use crate::shell::terminal::report::Out;
 use crate::shell::terminal::watch::{self, Observer};
 
@@ -31,23 +34,21 @@ use crate::shell::terminal::watch::{self, Observer};
 pub(crate) struct ViewArgs {
     /// Show this file (- is stdin) instead of querying the servers: a recording, an audit archive, /jsz, or the
     /// output of `nats server report jetstream` or `nats server request jetstream`
-    #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
+    #[arg(long, env = "METAWATCH_FROM", value_name = "FILE|-")]
     from: Option<PathBuf>,
     /// Show the result of the first poll immediately, even if it is not final
-    #[arg(long, env = "METAWATCH_ONCE", hide_env_values = true)]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new(), hide_short_help = true)]
+    #[arg(long, env = "METAWATCH_ONCE", hide_short_help = true)]
     once: bool,
     /// Keep polling, and redraw the screen after each poll. If stdout is not a terminal, print a line for each
     /// change
-    #[arg(long, short, env = "METAWATCH_WATCH", hide_env_values = true, conflicts_with_all = ["from", "once"])]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, short, env = "METAWATCH_WATCH", conflicts_with_all = ["from", "once"])]
     watch: bool,
     /// Poll interval for --watch; metawatch polls more often while it suspects a fault
-    #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
+    #[arg(long, env = "METAWATCH_INTERVAL", value_name = "DURATION")]
     #[arg(default_value = "2s", value_parser = values::interval, hide_short_help = true)]
     interval: Duration,
     /// How to print the view
-    #[arg(long, env = "METAWATCH_VIEW_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(long, env = "METAWATCH_VIEW_FORMAT", value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = ViewFormat::Table)]
     format: ViewFormat,
     #[command(flatten)]
@@ -69,19 +70,17 @@ enum ViewFormat {
 
 pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<(), Failure> {
     if args.watch {
-        let config = invocation.config()?;
-        let mut settings = one_shot_settings(&args.rules, monitor(config.name.clone(), instance()));
-        settings.rules.interval = args.interval;
-        settings.prefix = args.assets.prefix().to_owned();
-        return watch(&config, settings, args, out);
+        return watch(&invocation.config()?, args, out);
     }
-    let depth = if args.once { PollDepth::Once } else { PollDepth::Verdict(None) };
+    let progress = &mut |message: &str| invocation.note(message);
+    let how = if args.once { ObserveUntil::Once } else { ObserveUntil::UntilSettled { progress } };
+    let prefix = args.assets.prefix();
     let mut watcher_reply = Ok(Default::default());
     let query = async |handle: &FailoverHandle, step: &Step| {
-        watcher_reply = report_for(handle, args.assets.prefix(), &step.view).await
+        watcher_reply = report_for(handle, prefix, &step.view).await
     };
     let (observation, connection) =
-        observe_and_then(args.from.as_deref(), &args.rules, invocation, depth, args.assets.prefix(), query)?;
+        observe_and_then(args.from.as_deref(), &args.rules, invocation, how, None, prefix, query)?;
     let (health, groups) = (HealthChecks::default(), &args.selection.groups);
     let inspection = Inspection::new(observation, watcher_reply, health, groups, rules(&args.rules))?;
     let listed = list(&inspection, &args.assets, connection.as_ref().filter(|_| !args.once), || None)?;
@@ -90,24 +89,27 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
     let report = with_connection(report, connection.as_ref(), &args.assets);
     let shown = if args.selection.problems { Shown::Problems } else { Shown::All };
     match args.format {
-        ViewFormat::Table => {
-            let screen = out.is_terminal().then(|| out.columns());
-            out.write(&table::render(&assessment, &report, shown, out.style(), screen))
-        }
+        ViewFormat::Table => out.write(&table::render(&assessment, &report, shown, out.style, out.columns())),
         ViewFormat::Json => {
             let base = table::document(&assessment, report, shown);
             let document =
-                json::document(&Extended { base, extra_fields: conclusion.assets() }, out.is_terminal())?;
+                json::document(&Extended { base, extra_fields: conclusion.assets() }, out.is_terminal)?;
             out.write(&document)
         }
     }
 }
 
 /// Runs `view --watch` until the user quits.
-fn watch(config: &ConnectConfig, settings: Settings, args: &ViewArgs, out: &mut Out) -> Result<(), Failure> {
+fn watch(config: &ConnectConfig, args: &ViewArgs, out: &mut Out) -> Result<(), Failure> {
+    let settings = Settings {
+        rules: Rules { interval: args.interval, ..rules(&args.rules) },
+        life: AlertRules::default(),
+        monitor: monitor(config.name.clone(), instance()),
+        prefix: args.assets.prefix().to_owned(),
+    };
     let format = args.format;
-    let style = out.style();
-    let drawn = out.is_drawn_on() && format == ViewFormat::Table;
+    let style = out.style;
+    let drawn = out.can_draw && format == ViewFormat::Table;
     let selection = &args.selection;
     block_on(async {
         let chosen = ChosenGroups::new(&selection.groups);
@@ -115,7 +117,7 @@ fn watch(config: &ConnectConfig, settings: Settings, args: &ViewArgs, out: &mut 
         if drawn {
             return watch::on_terminal(started, selection.problems, style, leave_signal()).await;
         }
-        let mut print = |status: &SystemStatus, line: Option<Line>| {
+        let print = |status: &SystemStatus, line: Option<Line>| {
             match (format, line) {
                 (ViewFormat::Json, _) if selection.problems => {
                     out.write(&json::document(&status.only_problems(), false)?)?;
@@ -127,6 +129,6 @@ fn watch(config: &ConnectConfig, settings: Settings, args: &ViewArgs, out: &mut 
             out.flush()?;
             Ok(!out.is_closed())
         };
-        watch::in_lines(started, leave_signal(), &mut print).await
+        watch::in_lines(started, leave_signal(), print).await
     })
 }

@@ -1,14 +1,14 @@
 //! Opens input files, unpacking gzip and decoding UTF-16 on the fly. For other compression formats, the error
 //! names the command that unpacks them.
 
+mod archive;
+
 use std::fs::File;
 use std::io::{self, BufReader, Cursor, ErrorKind, Read, Take};
 use std::path::Path;
 
 use flate2::bufread::MultiGzDecoder;
 
-use super::archive;
-use super::ratio::check_ratio;
 use crate::base::failure::{Failure, FailureKind};
 use crate::input::reader::{Content, unreadable};
 use crate::shell::text_file::as_utf8;
@@ -28,25 +28,20 @@ const UNSUPPORTED_FORMATS: [(&[u8], &str, &str); 6] = [
     (b"\xff\x06\0\0sN", "snappy", "snzip -dc"),
     (b"\x1f\x9d", "compress", "gzip -dc"),
 ];
+/// The highest accepted compression ratio. Real recordings stay below 100.
+const RATIO_MAX: u64 = 250;
+/// Input that unpacks to at most this size is exempt from [`RATIO_MAX`].
+const RATIO_EXEMPT_BYTES: u64 = 256 << 10;
 
-/// Returns the name by which messages refer to a file, or to stdin for `-`.
-pub(super) fn name_of(path: &Path) -> String {
-    if path == Path::new("-") { "stdin".to_owned() } else { path.display().to_string() }
-}
-
-/// Opens a file, or stdin for `-`. `name` is its name for messages.
-pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
-    let mut packed: Box<dyn Read> = if path == Path::new("-") {
-        Box::new(io::stdin().lock())
-    } else {
-        Box::new(File::open(path).map_err(|error| unreadable(name, &error))?)
-    };
+/// Opens a file, or stdin for `-`. Also returns the name by which messages refer to it.
+pub(crate) fn open(path: &Path) -> Result<(String, Content), Failure> {
+    let is_stdin = path == Path::new("-");
+    let name = if is_stdin { "stdin".to_owned() } else { path.display().to_string() };
+    let failed = |error| unreadable(&name, &error);
+    let mut packed: Box<dyn Read> =
+        if is_stdin { Box::new(io::stdin().lock()) } else { Box::new(File::open(path).map_err(failed)?) };
     let mut head = Vec::with_capacity(MAGIC_BYTES);
-    packed
-        .by_ref()
-        .take(MAGIC_BYTES as u64)
-        .read_to_end(&mut head)
-        .map_err(|error| unreadable(name, &error))?;
+    packed.by_ref().take(MAGIC_BYTES as u64).read_to_end(&mut head).map_err(failed)?;
     let other = UNSUPPORTED_FORMATS.iter().find(|(begin, _, _)| head.starts_with(begin));
     if let Some((_, what, command)) = other {
         return Err(Failure::new(
@@ -59,7 +54,7 @@ pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
     let is_zip = ZIP.iter().any(|begin| head.starts_with(begin));
     let mut whole: Box<dyn Read> = Box::new(Cursor::new(head).chain(packed));
     if is_zip {
-        return archive::replies(whole, name).map(Content::Replies);
+        return archive::replies(whole, &name).map(|replies| (name, Content::Replies(replies)));
     }
     if is_gzip {
         whole = Box::new(Gzip {
@@ -67,7 +62,7 @@ pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
             unpacked: 0,
         });
     }
-    Ok(Content::Text(Box::new(as_utf8(whole))))
+    Ok((name, Content::Text(Box::new(as_utf8(whole)))))
 }
 
 /// A gzip reader that enforces [`RATIO_MAX`], and mentions gzip in its errors because the decoder doesn't.
@@ -93,4 +88,13 @@ impl<R: Read> Read for Gzip<R> {
         self.unpacked += read as u64;
         check_ratio(u64::MAX - self.decoder.get_ref().limit(), self.unpacked).map(|()| read)
     }
+}
+
+/// Rejects a decompression bomb.
+fn check_ratio(packed: u64, unpacked: u64) -> io::Result<()> {
+    if unpacked <= packed.saturating_mul(RATIO_MAX).max(RATIO_EXEMPT_BYTES) {
+        return Ok(());
+    }
+    let why = format!("it unpacks to more than {RATIO_MAX} times its size, which is the limit");
+    Err(io::Error::new(ErrorKind::FileTooLarge, why))
 }
