@@ -84,7 +84,7 @@ mod forward;
 
 mod doctor;
 
-#[cfg(feature = "shell")]
+#[cfg(feature = "cli")]
 pub mod shell;
 
 pub mod subscriber;

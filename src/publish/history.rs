@@ -65,7 +65,6 @@ pub(crate) struct HistoryReply {
 
 impl HistoryReply {
     /// Whether the watcher reports a lost quorum, and so may be on the minority side of a partition.
-    #[cfg(feature = "shell")]
     pub(crate) fn has_lost_quorum(&self) -> bool {
         self.incidents.iter().any(|record| record.check == crate::base::code::META_006 && record.is_open())
     }

@@ -21,11 +21,9 @@ pub(crate) mod service_manager;
 // The I/O loops that execute the decisions of the pure state machines.
 pub(crate) mod daemon;
 pub(crate) mod doctor;
-#[cfg(feature = "cli")]
 pub(crate) mod forward;
 pub(crate) mod one_shot;
 
-#[cfg(feature = "cli")]
 pub(crate) mod terminal;
 
 /// The environment that the commands read.
@@ -34,13 +32,11 @@ pub mod config {
 }
 
 // The command line.
-#[cfg(feature = "cli")]
 pub(crate) mod cli;
-#[cfg(feature = "cli")]
 pub mod commands;
-#[cfg(all(unix, feature = "cli"))]
+#[cfg(unix)]
 pub(crate) mod demo;
 
 #[path = "../../tests/shell/mod.rs"]
-#[cfg(all(test, unix, feature = "cli"))]
+#[cfg(all(test, unix))]
 mod tests;

@@ -2,7 +2,7 @@
 //! that turns polls into alerts.
 
 pub(crate) mod process;
-#[cfg(all(test, feature = "shell"))]
+#[cfg(all(test, feature = "cli"))]
 pub(crate) mod raw_http;
 #[cfg(test)]
 pub(crate) mod schema;

@@ -7,7 +7,6 @@ use crate::observe::view::{Answer, GroupView, PeerView};
 
 /// The origin of the replies that the checks evaluate.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the command reads saved output"))]
 pub(crate) enum Source {
     /// Live or recorded polls, in which a later poll shows whether a peer stays silent.
     Polls,

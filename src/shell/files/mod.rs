@@ -1,9 +1,6 @@
 //! Reads and writes files: state files, recordings of polls, and saved server output.
 
+pub(crate) mod offline;
 pub(crate) mod record;
 pub(crate) mod state_file;
-
-#[cfg(feature = "cli")]
-pub(crate) mod offline;
-#[cfg(feature = "cli")]
 pub(crate) mod unpack;

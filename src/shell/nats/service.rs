@@ -535,7 +535,7 @@ fn overview<'a>(result: &'a Step, alerts: &AlertTable) -> AlertsReply<'a> {
 }
 
 #[path = "../../../tests/fuzz/parsers/requests.rs"]
-#[cfg(all(feature = "cli", any(test, fuzzing)))]
+#[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 #[cfg(test)]
 mod tests;

@@ -41,7 +41,6 @@ pub(super) struct Timing {
     pub(super) unit: Duration,
 }
 
-#[cfg(feature = "shell")]
 impl super::PeerMessage {
     /// How long the sender is assumed to be alive after this message.
     pub(crate) fn counts_for(&self) -> Duration {

@@ -8,75 +8,72 @@ use super::secret::{ConfigValue, Env, Secret};
 
 /// The help heading of the connection flags. It is set on each flag, because clap would also apply a
 /// struct-level heading to the flags of any struct that flattens this one.
-#[cfg(feature = "cli")]
 const HEADING: &str = "Connection";
 
 /// How to reach the servers, as given on the command line.
 ///
 /// Every flag also has environment variables, which [`super::ConnectConfig::resolve`] looks up. The argument
 /// parser can't do that, because it supports one variable per flag, and can't distinguish the two.
-#[derive(Clone, Debug, Default)]
-#[cfg_attr(feature = "cli", derive(clap::Args))]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct ConnectFlags {
     /// Server URLs, separated by commas; they can include credentials. One tls:// URL requires TLS for all
     /// [default: nats://127.0.0.1:4222] [env: METAWATCH_SERVER, NATS_URL]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, short, value_name = "URLS"))]
-    #[cfg_attr(feature = "cli", arg(value_parser = parse_server_flag))]
+    #[arg(help_heading = HEADING, long, short, value_name = "URLS")]
+    #[arg(value_parser = parse_server_flag)]
     pub(crate) server: Option<Secret>,
     /// User name; without a password it is sent as a token [env: METAWATCH_USER, NATS_USER]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "NAME"))]
+    #[arg(help_heading = HEADING, long, value_name = "NAME")]
     pub(crate) user: Option<Secret>,
     /// Password, or where to find it: env://NAME, data:;base64,TEXT, or file://PATH, which is read at every
     /// connect [env: METAWATCH_PASSWORD, NATS_PASSWORD]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "PASSWORD"))]
+    #[arg(help_heading = HEADING, long, value_name = "PASSWORD")]
     pub(crate) password: Option<Secret>,
     /// Token, or where to find it, as with --password [env: METAWATCH_TOKEN, NATS_TOKEN]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "TOKEN"))]
+    #[arg(help_heading = HEADING, long, value_name = "TOKEN")]
     pub(crate) token: Option<Secret>,
     /// Credentials file, read at every connect [env: METAWATCH_CREDS, NATS_CREDS]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "FILE"))]
+    #[arg(help_heading = HEADING, long, value_name = "FILE")]
     pub(crate) creds: Option<Secret>,
     /// File with an NKey seed, read at every connect [env: METAWATCH_NKEY, NATS_NKEY]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "FILE"))]
+    #[arg(help_heading = HEADING, long, value_name = "FILE")]
     pub(crate) nkey: Option<Secret>,
     /// User JWT, or where to find it, as with --password; needs --seed [env: METAWATCH_JWT, NATS_JWT]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "JWT"))]
+    #[arg(help_heading = HEADING, long, value_name = "JWT")]
     pub(crate) jwt: Option<Secret>,
     /// Seed for --jwt, or where to find it, as with --password [env: METAWATCH_SEED, NATS_SEED]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "SEED"))]
+    #[arg(help_heading = HEADING, long, value_name = "SEED")]
     pub(crate) seed: Option<Secret>,
     /// Client certificate, PEM; needs --tlskey [env: METAWATCH_TLSCERT, NATS_CERT]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "FILE"))]
+    #[arg(help_heading = HEADING, long, value_name = "FILE")]
     pub(crate) tlscert: Option<String>,
     /// Private key of the client certificate, PEM [env: METAWATCH_TLSKEY, NATS_KEY]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "FILE"))]
+    #[arg(help_heading = HEADING, long, value_name = "FILE")]
     pub(crate) tlskey: Option<String>,
     /// CA certificates to trust instead of the system's, PEM; turns TLS on
     /// [env: METAWATCH_TLSCA, NATS_CA]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "FILE"))]
+    #[arg(help_heading = HEADING, long, value_name = "FILE")]
     pub(crate) tlsca: Option<String>,
     /// Perform the TLS handshake before the server sends INFO (handshake_first) [env: METAWATCH_TLSFIRST]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long))]
+    #[arg(help_heading = HEADING, long)]
     pub(crate) tlsfirst: bool,
     /// Name or path of a nats CLI context [env: METAWATCH_CONTEXT, NATS_CONTEXT]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "NAME"))]
+    #[arg(help_heading = HEADING, long, value_name = "NAME")]
     pub(crate) context: Option<String>,
     /// Ignore the selected context of the nats CLI [env: METAWATCH_NO_CONTEXT]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, conflicts_with = "context"))]
+    #[arg(help_heading = HEADING, long, conflicts_with = "context")]
     pub(crate) no_context: bool,
     /// Inbox prefix for replies [default: _INBOX] [env: METAWATCH_INBOX_PREFIX]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "PREFIX"))]
+    #[arg(help_heading = HEADING, long, value_name = "PREFIX")]
     pub(crate) inbox_prefix: Option<String>,
     /// Name of the connection, as the servers list it [default: metawatch] [env: METAWATCH_CONNECTION_NAME]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "NAME"))]
+    #[arg(help_heading = HEADING, long, value_name = "NAME")]
     pub(crate) connection_name: Option<String>,
     /// How long to wait for a connection [default: 5s] [env: METAWATCH_TIMEOUT, NATS_TIMEOUT]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "DURATION", value_parser = crate::base::duration::parse_duration))]
+    #[arg(help_heading = HEADING, long, value_name = "DURATION", value_parser = crate::base::duration::parse_duration)]
     pub(crate) timeout: Option<Duration>,
 }
 
 /// Parses `--server`. An empty list is a mistake (`--server "$URL"`), not a request for the default.
-#[cfg(feature = "cli")]
 pub(crate) fn parse_server_flag(text: &str) -> Result<Secret, &'static str> {
     if text.trim().is_empty() { Err("the list of servers is empty") } else { Ok(text.into()) }
 }

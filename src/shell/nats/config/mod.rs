@@ -21,7 +21,6 @@ mod shown;
 mod tests;
 
 pub(crate) use flags::ConnectFlags;
-#[cfg(feature = "cli")]
 pub(crate) use flags::parse_server_flag;
 pub use secret::Env;
 pub(crate) use secret::{Secret, SecretSource};

@@ -516,7 +516,6 @@ fn debug_output_hides_secrets() {
     }
 }
 
-#[cfg(feature = "cli")]
 #[test]
 fn flags_parse_and_document_their_env_vars() {
     use clap::{Args, Command, FromArgMatches};
