@@ -24,7 +24,7 @@ use crate::decide::health_requests::HealthRequests;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
 use crate::decide::leader_views;
 use crate::decide::open_alert::OpenAlert;
-use crate::decide::watcher_explanations::WatcherExplanations;
+use crate::decide::watcher_alerts::WatcherExplanations;
 use crate::message::{Heartbeat, Monitor, Reason, State};
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::LastGateReports;
@@ -328,7 +328,7 @@ impl Pipeline {
     /// expects replies from the peers that these alerts name.
     #[cfg(any(feature = "shell", test))]
     pub(crate) fn record_watcher_alerts(&mut self, alerts: Vec<OpenAlert>) {
-        crate::decide::watcher_explanations::add_missing_peers(&alerts, &mut self.history);
+        crate::decide::watcher_alerts::add_missing_peers(&alerts, &mut self.history);
         self.watcher_alerts = alerts;
     }
 

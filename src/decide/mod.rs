@@ -17,5 +17,5 @@ pub(crate) mod leader_views;
 pub(crate) mod lost_data;
 pub(crate) mod open_alert;
 pub(crate) mod stop_gate;
-pub(crate) mod watcher_explanations;
+pub(crate) mod watcher_alerts;
 pub(crate) mod watcher_report;

@@ -7,7 +7,7 @@ use crate::decide::check::{Check, Finding};
 use crate::decide::impact::AssetReports;
 use crate::decide::lost_data::describe_doubt;
 use crate::decide::open_alert::OpenAlert;
-use crate::decide::watcher_explanations::WatcherExplanations;
+use crate::decide::watcher_alerts::WatcherExplanations;
 use crate::decide::watcher_report::KnownGroup;
 use crate::message::Heartbeat;
 use crate::observe::inventory::{Doubt, Inventories, is_too_large};

@@ -22,7 +22,7 @@ use crate::base::name::Name;
 use crate::decide::advice::{AdviceContext, Caution, Responders};
 use crate::decide::alert::{Alert, AlertTable, Identity};
 use crate::decide::check::{self, Finding, Impact, Subject, Verdict};
-use crate::decide::watcher_explanations::WatcherExplanations;
+use crate::decide::watcher_alerts::WatcherExplanations;
 use crate::message::{Severity, State};
 use crate::observe::view::{EpochFacts, GroupView, Part, PeerView};
 use crate::pipeline::Step;
