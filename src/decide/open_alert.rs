@@ -82,6 +82,10 @@ impl OpenAlert {
         finding.check == self.check && finding.peer.as_ref().map(PeerId::as_str) == self.peer.as_deref()
     }
 
+    pub(crate) fn has_subject(&self, check: &str, group: &str, peer: Option<&str>) -> bool {
+        self.check == check && self.group == group && self.peer.as_deref() == peer
+    }
+
     /// Returns a one-line summary, escaped for printing.
     pub(crate) fn summary(&self) -> String {
         let plain = || {

@@ -1,18 +1,19 @@
-//! Lets a CLI command report the same cause for an incident as the running watcher did.
+//! Decides when a running watcher's alert takes precedence over a CLI command's own finding.
 //!
 //! A command sees only the present. The routes of a frozen server time out, and then it looks like a crashed
-//! one; a server that was replaced looks like any other that is down. The watcher saw how the incident began.
+//! one, so the command adopts the watcher's cause ([`WatcherExplanations`]). Between two crashes of a crash loop
+//! it finds no fault at all, so it reports the alert itself ([`is_missed`]).
 
 use std::collections::BTreeMap;
 
 use super::alert::Identity;
-use super::check::{self, Finding, ProbableCause, Subject, Verdict, offline};
+use super::check::{self, Check, Finding, ProbableCause, Subject, Verdict, offline};
 use super::open_alert::{AlertExplanation, OpenAlert, has_lost_quorum};
 use crate::base::code;
 use crate::base::name::PeerId;
-use crate::base::rules::{Basis, Rules};
+use crate::base::rules::{Basis, Limits, Rules};
 use crate::base::stamp::{Stamp, parse_wall_ns};
-use crate::message::{CauseKind, Grounds, Severity};
+use crate::message::{Advice, CauseKind, Grounds, Severity, State};
 use crate::observe::view::{Answer, ClusterView, GroupView, History};
 
 /// The causes and advice that a CLI command has taken from a running watcher's alerts, in place of its own.
@@ -49,6 +50,40 @@ impl WatcherExplanations {
     pub(crate) fn of(&self, finding: &Finding) -> Option<&AlertExplanation> {
         self.0.get(&Identity::of(finding))
     }
+}
+
+/// Whether a command must report an alert of `check` that its own polls have missed. The command's `--checks`,
+/// `--basis` and limits can exclude the alert.
+///
+/// `own` is the command's finding about the same subject, and `own_severity` is the severity with which the command
+/// would report it, if at all. `own_advice` returns the advice for that finding.
+pub(crate) fn is_missed(
+    alert: &OpenAlert,
+    check: &Check,
+    own: Option<&Finding>,
+    own_severity: Option<Severity>,
+    own_advice: impl Fn() -> Vec<Advice>,
+    rules: &Rules,
+) -> bool {
+    let is_excluded = (rules.checks.is_some() && !check.is_chosen(rules))
+        || (check.code == code::META_001 && rules.basis == Basis::Reported)
+        || (own.is_some_and(|own| own.measure.is_some()) && rules.limits != Limits::default());
+    // Ignore the watcher's warning if our own poll shows that the peer or group is back. Other warnings are
+    // kept, because a single poll cannot disprove a fault that takes time to detect, such as a crash loop.
+    let is_outdated = !alert.is_critical()
+        && check.about == Subject::Membership
+        && own.is_some_and(|own| own.verdict.is_well());
+    if alert.state != State::Firing || is_excluded || is_outdated {
+        return false;
+    }
+    // Only the watcher knows whether a server was removed, and which.
+    let is_about_removal = || {
+        let theirs = &alert.explanation.advice;
+        check.about == Subject::Condition
+            && !theirs.is_empty()
+            && own_advice().iter().chain(theirs).any(Advice::is_removal_warning)
+    };
+    own_severity.is_none_or(|own| own < alert.severity || (own == alert.severity && is_about_removal()))
 }
 
 /// Adds the peers that a watcher reports as offline during a lost quorum. Without a leader's peer list, a

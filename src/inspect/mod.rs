@@ -202,17 +202,12 @@ impl Conclusion {
     }
 
     pub(crate) fn assessment(&self) -> Assessment<'_> {
-        Assessment::new(&self.observation.step, &self.observation.alerts).with_assets(&self.assets)
+        let Observation { step, alerts, .. } = &self.observation;
+        Assessment::of_command(step, alerts, &self.assets, &self.watcher_alerts, &self.rules)
     }
 
-    /// Returns the report that `build` makes from the assessment and the number of polls, with the watcher's
-    /// alerts about faults that those polls did not find.
+    /// Returns the report that `build` makes from the assessment and the number of polls.
     pub(crate) fn report(&self, build: impl FnOnce(&Assessment<'_>, u64) -> CheckReport) -> CheckReport {
-        let assessment = self.assessment();
-        build(&assessment, self.observation.epochs.into()).with_alerts(
-            &self.watcher_alerts,
-            &assessment,
-            &self.rules,
-        )
+        build(&self.assessment(), self.observation.epochs.into())
     }
 }

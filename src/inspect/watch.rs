@@ -37,11 +37,9 @@ pub(crate) fn status(
     context: &StatusContext<'_>,
 ) -> SystemStatus {
     let selected = chosen.selected(step);
-    let assessment = Assessment::new(&selected, context.alerts).with_assets(assets);
+    let watcher_alerts = watcher_alerts.iter().filter(|alert| chosen.contains(&alert.group));
+    let assessment = Assessment::of_command(&selected, context.alerts, assets, watcher_alerts, rules);
     let mut status = SystemStatus::of_chosen(&assessment, chosen, context);
-    let alerts: Vec<_> =
-        watcher_alerts.iter().filter(|alert| chosen.contains(&alert.group)).cloned().collect();
-    status.add_alerts(&alerts, &assessment, rules, context.login);
     status.note_assets(assets);
     status
 }

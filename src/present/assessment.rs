@@ -19,10 +19,12 @@ use serde::Serialize;
 
 use super::assets::AssetOverview;
 use crate::base::name::Name;
-use crate::decide::advice::{AdviceContext, Caution, Responders};
+use crate::base::rules::Rules;
+use crate::decide::advice::{self, AdviceContext, Caution, Responders};
 use crate::decide::alert::{Alert, AlertTable, Identity};
-use crate::decide::check::{self, Finding, Impact, Subject, Verdict};
-use crate::decide::watcher_alerts::WatcherExplanations;
+use crate::decide::check::{self, Check, Finding, Impact, Subject, Verdict};
+use crate::decide::open_alert::OpenAlert;
+use crate::decide::watcher_alerts::is_missed;
 use crate::message::{Severity, State};
 use crate::observe::view::{EpochFacts, GroupView, Part, PeerView};
 use crate::pipeline::Step;
@@ -30,17 +32,19 @@ use crate::publish::event;
 use crate::publish::event::heartbeat::worst_first;
 pub(crate) use status::Status;
 
-#[derive(Clone)]
 pub(crate) struct Assessment<'a> {
     pub(super) step: &'a Step,
     pub(super) alerts: &'a AlertTable,
     /// The state of the streams and consumers. It is only displayed, and affects no verdict.
     pub(super) assets: &'a AssetOverview,
-    pub(super) explanations: &'a WatcherExplanations,
-    system_name: Option<&'a str>,
     /// The overall status. OK requires at least one group, and positive evidence for every part of every
     /// group. If the poll yielded no information, the status is unknown even while alerts are open.
     pub(crate) status: Status,
+    /// The status without the `missed` alerts.
+    pub(super) own_status: Status,
+    /// For CLI commands: a running watcher's alerts about faults that the command's own polls did not find, the
+    /// worst first.
+    pub(super) missed: Vec<MissedAlert<'a>>,
     /// The assessment of each meta group, sorted by the group's key for binary search.
     pub(super) groups: Vec<GroupAssessment<'a>>,
     /// The open alerts, the worst first.
@@ -49,7 +53,6 @@ pub(crate) struct Assessment<'a> {
     pub(super) unknown: Vec<String>,
 }
 
-#[derive(Clone)]
 pub(super) struct GroupAssessment<'a> {
     pub(super) view: &'a GroupView,
     pub(super) epoch: &'a EpochFacts,
@@ -76,6 +79,13 @@ pub(super) struct AssessedFinding<'a> {
     pub(super) severity: Severity,
     /// Stays WARNING or CRITICAL until the alert is resolved, even if the verdict is already healthy.
     pub(super) status: Status,
+}
+
+/// A running watcher's alert that a command reports in place of its `own` finding.
+pub(super) struct MissedAlert<'a> {
+    pub(super) alert: &'a OpenAlert,
+    pub(super) check: &'static Check,
+    pub(super) own: Option<AssessedFinding<'a>>,
 }
 
 /// The total numbers of meta groups, peers, servers and open incidents in a system.
@@ -149,9 +159,9 @@ impl<'a> Assessment<'a> {
             step,
             alerts,
             assets: AssetOverview::NONE,
-            explanations: &step.explanations,
-            system_name: step.system_name.as_deref(),
             status,
+            own_status: status,
+            missed: Vec::new(),
             groups,
             incidents,
             unknown,
@@ -160,6 +170,42 @@ impl<'a> Assessment<'a> {
 
     pub(crate) fn with_assets(self, assets: &'a AssetOverview) -> Self {
         Self { assets, ..self }
+    }
+
+    /// Assesses a command's polls together with the open alerts of a running watcher.
+    pub(crate) fn of_command(
+        step: &'a Step,
+        alerts: &'a AlertTable,
+        assets: &'a AssetOverview,
+        watcher_alerts: impl IntoIterator<Item = &'a OpenAlert>,
+        rules: &Rules,
+    ) -> Self {
+        let own = Self::new(step, alerts).with_assets(assets);
+        let missed: Vec<_> =
+            watcher_alerts.into_iter().filter_map(|alert| own.if_missed(alert, rules)).collect();
+        let status = missed.iter().map(MissedAlert::status).fold(own.status, Ord::max);
+        // Drop the generic "no server responded" reason, because the watcher's alert gives more detail.
+        let is_needed = |reason: &String| missed.is_empty() || reason != reasons::SELECTION_UNREACHABLE;
+        Self { status, unknown: own.unknown.into_iter().filter(is_needed).collect(), missed, ..own }
+    }
+
+    fn if_missed(&self, alert: &'a OpenAlert, rules: &Rules) -> Option<MissedAlert<'a>> {
+        let check = check::by_code(&alert.check)?;
+        let group = self.group(&alert.group.as_str().into());
+        let own = group.and_then(|group| group.assessed_findings().find(|it| alert.is_about(it.finding)));
+        let advice = || match group.zip(own) {
+            Some((group, own)) if own.finding.verdict.is_bad() => {
+                advice::for_finding(own.finding, self.advice_context(group, own))
+            }
+            Some(_) | None => Vec::new(),
+        };
+        let (finding, severity) = (own.map(|it| it.finding), own.and_then(|it| it.status.severity()));
+        is_missed(alert, check, finding, severity, advice, rules).then_some(MissedAlert { alert, check, own })
+    }
+
+    /// Returns the missed alerts about one group.
+    pub(super) fn missed_in(&self, group: &GroupAssessment<'_>) -> impl Iterator<Item = &MissedAlert<'a>> {
+        self.missed.iter().filter(|missed| missed.alert.group == group.view.key.as_str())
     }
 
     pub(super) fn group(&self, key: &Name) -> Option<&GroupAssessment<'a>> {
@@ -183,7 +229,8 @@ impl<'a> Assessment<'a> {
         }
         let assets = self.assets.of_group(group.view.key.as_str());
         let now = self.step.view.epoch.closed;
-        let explanations = self.explanations.of(finding).and_then(|explanations| explanations.page.clone());
+        let explanations =
+            self.step.explanations.of(finding).and_then(|explanations| explanations.page.clone());
         explanations.or_else(|| {
             event::page_summary(
                 alert,
@@ -191,7 +238,7 @@ impl<'a> Assessment<'a> {
                 self.advice_context(group, assessed),
                 group.peer_counts(),
                 assets,
-                self.system_name,
+                self.step.system_name.as_deref(),
                 now,
             )
         })
@@ -205,7 +252,7 @@ impl<'a> Assessment<'a> {
     ) -> Option<Caution> {
         let finding = Some(assessed.finding).filter(|finding| finding.verdict.is_bad())?;
         let own = Caution::of(finding, self.advice_context(group, assessed));
-        own.max(self.explanations.of(finding).and_then(|explanation| explanation.caution))
+        own.max(self.step.explanations.of(finding).and_then(|explanation| explanation.caution))
     }
 
     /// Returns the strongest caution among all findings.
@@ -240,7 +287,7 @@ impl<'a> Assessment<'a> {
         let AssessedFinding { finding, alert, .. } = assessed;
         let diagnosis = alert.map_or(&[][..], |alert| &alert.diagnosis);
         let explanations =
-            self.explanations.of(finding).and_then(|explanations| explanations.headline.clone());
+            self.step.explanations.of(finding).and_then(|explanations| explanations.headline.clone());
         explanations
             .unwrap_or_else(|| event::group_headline(finding.check, group.view, Some(finding), diagnosis))
     }
@@ -341,6 +388,12 @@ impl<'a> GroupAssessment<'a> {
             self.alerts
                 .map_or_else(|| check::impact(self.view, self.found), |all| all.impact(self.view, self.found))
         })
+    }
+}
+
+impl MissedAlert<'_> {
+    pub(super) fn status(&self) -> Status {
+        Status::of_incident(self.alert.state, self.alert.severity)
     }
 }
 

@@ -22,10 +22,11 @@ use super::assessment::Status;
 use super::assessment::{Assessment, reasons};
 use super::assets::AssetOverview;
 use super::text::style;
+use crate::base::code;
 use crate::decide::advice::note_without_a_group;
 use crate::message::EventEpoch;
-pub(crate) use finding::{FindingReport, PeerReport};
-pub(crate) use numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
+pub(crate) use finding::FindingReport;
+pub(crate) use numbers::GroupNumbers;
 
 /// How many findings are printed with details.
 const FINDINGS_MAX: usize = 20;
@@ -62,9 +63,6 @@ pub(crate) struct CheckReport {
     pub(crate) epoch: Option<EventEpoch>,
     /// How many times the servers were polled.
     pub(crate) epochs: u64,
-    /// The results of each check for each group.
-    #[serde(skip)]
-    pub(crate) checks: Vec<CheckNumbers>,
     /// How long the last epoch took.
     #[serde(skip)]
     pub(crate) elapsed: std::time::Duration,
@@ -76,12 +74,10 @@ pub(crate) struct CheckReport {
 impl CheckReport {
     /// Creates a report with all findings of the last epoch. `epochs` is the number of epochs evaluated.
     pub(crate) fn full(assessment: &Assessment<'_>, epochs: u64) -> Self {
-        let chosen = &assessment.step.checks;
-        let checks = assessment.groups.iter().flat_map(|group| CheckNumbers::of_group(group, chosen));
-        Self { checks: checks.collect(), ..Self::from_status(Status::Ok, assessment, epochs) }
+        Self::from_status(Status::Ok, assessment, epochs)
     }
 
-    /// Creates a report that omits both the healthy findings and [`Self::checks`]. For a large system, those
+    /// Creates a report that omits both the healthy findings and [`GroupNumbers::checks`]. For a large system, those
     /// two make up most of a full report.
     pub(crate) fn brief(assessment: &Assessment<'_>, epochs: u64) -> Self {
         Self::from_status(Status::Unknown, assessment, epochs)
@@ -91,19 +87,14 @@ impl CheckReport {
     pub(super) fn from_status(min_status: Status, assessment: &Assessment<'_>, epochs: u64) -> Self {
         let Assessment { step, status, .. } = *assessment;
         let view = &step.view;
-        let mut findings = Vec::new();
-        for group in assessment.ranked().into_iter().filter(|group| group.status >= min_status) {
-            let mut own: Vec<_> =
-                group.assessed_findings().filter(|assessed| assessed.status >= min_status).collect();
-            // List a lost quorum before the missing peers, because a long list of findings is truncated.
-            own.sort_by_cached_key(|assessed| {
-                let name = assessed.finding.peer.map(|id| group.view.label_of(id));
-                (!assessed.is_about_the_group(), name.is_none(), name)
-            });
-            findings.extend(own.into_iter().map(|assessed| FindingReport::new(assessed, group, assessment)));
-        }
-        findings.sort_by_key(|finding| Reverse(finding.status()));
-        let (summary, numbers) = summary::of_system(assessment, &findings, &[]);
+        let own = own_findings(assessment, min_status);
+        let (own_summary, numbers) = summary::of_system(assessment, assessment.own_status, &own, &[]);
+        let findings = with_missed(own, assessment);
+        let summary = match &assessment.missed[..] {
+            [] => own_summary,
+            missed => summary::of_system(assessment, status, &findings, missed).0,
+        };
+        let checks = if min_status == Status::Ok { &step.checks[..] } else { &[] };
         let unconfirmed = assessment.incidents.iter().filter(|alert| assessment.of_alert(alert).is_none());
         let last_known_state = unconfirmed.take(FINDINGS_MAX).map(|alert| reasons::last_known_state(alert));
         Self {
@@ -112,14 +103,17 @@ impl CheckReport {
             summary,
             unknown: assessment.unknown.iter().cloned().chain(last_known_state).collect(),
             findings,
-            groups: assessment.groups.iter().map(GroupNumbers::new).collect(),
+            groups: assessment
+                .groups
+                .iter()
+                .map(|group| GroupNumbers::new(group, assessment, checks))
+                .collect(),
             warnings: view.warnings().cloned().collect(),
             notes: note_without_a_group(view)
                 .into_iter()
                 .chain(view.notes().cloned())
                 .chain(numbers)
                 .collect(),
-            checks: Vec::new(),
             epoch: Some(step.heartbeat.epoch.clone()),
             epochs,
             elapsed: view.epoch.closed.since(view.epoch.opened),
@@ -140,7 +134,6 @@ impl CheckReport {
             notes: Vec::new(),
             epoch: None,
             epochs: 0,
-            checks: Vec::new(),
             elapsed: std::time::Duration::ZERO,
             closed_ns: None,
         }
@@ -195,4 +188,36 @@ impl CheckReport {
         self.groups.retain(|group| groups.contains(group.numbers.name.as_str()));
         self
     }
+}
+
+/// Returns the findings whose status is `min_status` or worse, the worst first.
+fn own_findings(assessment: &Assessment<'_>, min_status: Status) -> Vec<FindingReport> {
+    let mut findings = Vec::new();
+    for group in assessment.ranked().into_iter().filter(|group| group.status >= min_status) {
+        let mut own: Vec<_> =
+            group.assessed_findings().filter(|assessed| assessed.status >= min_status).collect();
+        // List a lost quorum before the missing peers, because a long list of findings is truncated.
+        own.sort_by_cached_key(|assessed| {
+            let name = assessed.finding.peer.map(|id| group.view.label_of(id));
+            (!assessed.is_about_the_group(), name.is_none(), name)
+        });
+        findings.extend(own.into_iter().map(|assessed| FindingReport::new(assessed, group, assessment)));
+    }
+    findings.sort_by_key(|finding| Reverse(finding.status()));
+    findings
+}
+
+/// Returns `findings` with the missed alerts in place of those about the same subjects.
+fn with_missed(mut findings: Vec<FindingReport>, assessment: &Assessment<'_>) -> Vec<FindingReport> {
+    findings.retain(|own| {
+        let peer = own.peer.as_ref().map(|peer| peer.id.as_str());
+        !assessment.missed.iter().any(|missed| missed.alert.has_subject(own.check, &own.group, peer))
+    });
+    // An unreachable site (META_101) is listed before other findings with the same status.
+    let rank = |it: &FindingReport| (it.status(), it.check == code::META_101);
+    for finding in assessment.missed.iter().map(|missed| FindingReport::of_missed(missed, assessment)) {
+        let place = findings.iter().take_while(|own| rank(own) >= rank(&finding)).count();
+        findings.insert(place, finding);
+    }
+    findings
 }

@@ -222,7 +222,11 @@ pub(crate) fn plain_line(status: &SystemStatus) -> Line {
     line.push(None, " ");
     line.push(None, &status.summary);
     // Skip the first incident, because the summary already describes it.
-    let open = status.incidents.iter().skip(1).filter(|incident| !status.is_part_of_lost_quorum(incident));
+    let open = status
+        .incidents
+        .iter()
+        .skip(1)
+        .filter(|incident| !incident.is_part_of_lost_quorum(&status.incidents));
     let open = open.map(|incident| incident.summary.as_str());
     let open: Vec<&str> = open.take(3).collect();
     if !open.is_empty() && status.status != Status::Ok {

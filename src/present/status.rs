@@ -12,15 +12,15 @@ pub(crate) mod metrics;
 pub(crate) mod numbers;
 mod recent;
 pub(crate) mod vitals;
-mod watcher_alerts;
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use crate::base::code;
 use crate::base::rejection::Rejection;
 use crate::decide::check::Verdict;
-use crate::message::{ActiveAlert, Advice, Cause, CauseKind, Diagnosis, Evidence, Grounds, Monitor};
+use crate::message::{ActiveAlert, Advice, Cause, CauseKind, Diagnosis, Evidence, Grounds, Monitor, State};
 use crate::present::assessment::Status;
 use crate::present::assets::AssetOverview;
 use crate::publish::history::HistoryReply;
@@ -224,6 +224,21 @@ pub(crate) struct IncidentStatus {
     pub(crate) advice: Vec<Advice>,
     /// How often the alert fired again shortly after it was resolved.
     pub(crate) flaps: u32,
+}
+
+impl IncidentStatus {
+    /// Whether this incident is only a symptom of a lost quorum: the peer doesn't respond, and the first of `all`
+    /// incidents is the lost quorum of the peer's group.
+    pub(crate) fn is_part_of_lost_quorum(&self, all: &[Self]) -> bool {
+        let is_its_quorum = |Self { incident: worst, .. }: &Self| {
+            worst.check == code::META_006
+                && worst.state == State::Firing
+                && worst.group == self.incident.group
+        };
+        self.incident.check == code::META_001
+            && !self.evidence.as_ref().is_some_and(|evidence| evidence.answers)
+            && all.first().is_some_and(is_its_quorum)
+    }
 }
 
 /// A watcher's identity and statistics. All counters start at zero when the watcher starts.

@@ -106,11 +106,8 @@ impl StatusDocument {
             let help = "Whether the peer has a critical META_001 alert. It is 0 during a planned stop.";
             let mut family = page.gauge("metawatch_meta_peer_critical", help);
             for peer in &seen.peers {
-                let labels = [("domain", peer.domain.as_str()), ("group", &peer.group), ("peer", &peer.id)];
-                family.sample(
-                    &labels,
-                    u8::from(self.critical.contains(&(peer.group.clone(), peer.id.clone()))),
-                );
+                let is_critical = self.critical.contains(&(peer.group.clone(), peer.id.clone()));
+                family.sample(&peer.labels(), u8::from(is_critical));
             }
             prometheus::of_assets(&mut page, self.assets(), seen.groups.iter().map(|group| &group.numbers));
         }

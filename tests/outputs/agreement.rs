@@ -95,8 +95,7 @@ fn compare(place: &str, step: &Step, alerts: &AlertTable) -> CheckReport {
         .iter()
         .filter(|finding| finding.check == "META_001")
         .flat_map(|finding| &finding.peer);
-    let checked: BTreeSet<_> =
-        checked.map(|peer| (&peer.numbers.group, &peer.id, peer.numbers.verdict)).collect();
+    let checked: BTreeSet<_> = checked.map(|peer| (&peer.group, &peer.id, peer.verdict)).collect();
     let shown = status
         .groups
         .iter()

@@ -40,6 +40,14 @@ impl Status {
         }
     }
 
+    pub(super) fn severity(self) -> Option<Severity> {
+        match self {
+            Self::Ok | Self::Unknown => None,
+            Self::Warning => Some(Severity::Warning),
+            Self::Critical => Some(Severity::Critical),
+        }
+    }
+
     /// Returns the status for a verdict. `held` is the state of an alert that is still open, which takes
     /// precedence over the verdict.
     pub(crate) fn of_verdict(verdict: Verdict, severity: Severity, held: Option<State>) -> Self {

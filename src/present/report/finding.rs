@@ -9,7 +9,9 @@ use crate::base::code;
 use crate::decide::check::{self, Finding, Subject, Verdict};
 use crate::message::{Advice, Cause, CauseKind, Diagnosis, Grounds, Measure, Severity, State};
 use crate::observe::view::{GroupView, PeerView};
-use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
+use crate::present::assessment::{
+    AssessedFinding, Assessment, GroupAssessment, MissedAlert, Status, reasons,
+};
 use crate::publish::event;
 
 /// A finding, with its human-readable summary and advice.
@@ -20,7 +22,7 @@ pub(crate) struct FindingReport {
     /// The name of the group.
     pub(crate) group: String,
     /// The peer; `null` for a finding about the whole group.
-    pub(crate) peer: Option<PeerReport>,
+    pub(crate) peer: Option<PeerNumbers>,
     /// The verdict. A confirmed or suspected fault remains in effect until there is evidence of recovery.
     pub(crate) verdict: Verdict,
     /// The severity of a fault.
@@ -44,18 +46,6 @@ pub(crate) struct FindingReport {
     pub(crate) summary: String,
 }
 
-/// The peer that a finding is about.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct PeerReport {
-    /// The peer ID.
-    pub(crate) id: String,
-    /// The server name; `null` if no server ever reported it.
-    pub(crate) name: Option<String>,
-    /// The values for the peer's metrics.
-    #[serde(skip)]
-    pub(crate) numbers: PeerNumbers,
-}
-
 impl FindingReport {
     pub(in crate::present) fn new<'a>(
         assessed: AssessedFinding<'a>,
@@ -72,7 +62,7 @@ impl FindingReport {
         });
         let subject = peer.map_or_else(|| format!("meta group {}", group.key), PeerView::label);
         let (summary, advice) = match explained {
-            Some(own) => match assessment.explanations.of(finding) {
+            Some(own) => match assessment.step.explanations.of(finding) {
                 Some(explanations) => {
                     (explanations.summary.clone().unwrap_or(own.headline), explanations.advice.clone())
                 }
@@ -84,11 +74,7 @@ impl FindingReport {
         Self {
             check: finding.check,
             group: group.key.as_str().to_owned(),
-            peer: peer.map(|peer| PeerReport {
-                id: peer.id.as_str().to_owned(),
-                name: peer.name.as_ref().map(|name| name.as_str().to_owned()),
-                numbers: PeerNumbers::new(group, peer, assessed.verdict),
-            }),
+            peer: peer.map(|peer| PeerNumbers::new(group, peer, assessed.verdict)),
             verdict: assessed.verdict,
             severity,
             measure: finding.measure,
@@ -98,6 +84,28 @@ impl FindingReport {
             diagnosis,
             advice,
             summary,
+        }
+    }
+
+    pub(super) fn of_missed(missed: &MissedAlert<'_>, assessment: &Assessment<'_>) -> Self {
+        let MissedAlert { alert, check, own } = *missed;
+        let group = assessment.group(&alert.group.as_str().into()).map(|group| group.view);
+        let peer = group.zip(own).and_then(|(group, own)| {
+            Some(PeerNumbers::new(group, group.peer(own.finding.peer?)?, own.verdict))
+        });
+        Self {
+            check: check.code,
+            group: alert.group.clone(),
+            peer: peer.or_else(|| PeerNumbers::of_unlisted(alert, group)),
+            verdict: Verdict::Fault,
+            severity: alert.severity,
+            measure: None,
+            held: Some(State::Firing),
+            basis: None,
+            cause: alert.explanation.cause.clone(),
+            diagnosis: Vec::new(),
+            advice: alert.explanation.advice.clone(),
+            summary: alert.summary(),
         }
     }
 

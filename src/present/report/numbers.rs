@@ -2,11 +2,13 @@
 
 use serde::Serialize;
 
-use crate::decide::check::{self, Check, Verdict};
+use crate::base::code;
+use crate::decide::check::{Check, Verdict};
+use crate::decide::open_alert::OpenAlert;
 use crate::message::EventGroup;
 use crate::observe::view::{Answer, GroupView, PeerView};
 use crate::observe::wire::Row;
-use crate::present::assessment::{GroupAssessment, reasons};
+use crate::present::assessment::{Assessment, GroupAssessment, reasons};
 use crate::publish::event;
 
 /// The statistics of a meta group: the values in its events, plus counts of its unhealthy peers.
@@ -25,11 +27,28 @@ pub(crate) struct GroupNumbers {
     pub(crate) not_current: u64,
     /// How many operations the slowest peer is behind; `null` if no leader reported a peer list.
     pub(crate) lag: Option<u64>,
+    /// The verdict of each check by its code. For a per-peer check, this is the verdict on the worst peer.
+    #[serde(skip)]
+    pub(crate) checks: Vec<(&'static str, Verdict)>,
 }
 
 impl GroupNumbers {
-    pub(in crate::present) fn new(assessed: &GroupAssessment<'_>) -> Self {
+    /// Includes the verdicts of `checks`, except META_001, which has its own metrics.
+    pub(in crate::present) fn new(
+        assessed: &GroupAssessment<'_>,
+        assessment: &Assessment<'_>,
+        checks: &[&Check],
+    ) -> Self {
         let group = assessed.view;
+        let worst = |code: &str| {
+            let own = assessed.found.iter().filter(|finding| finding.check == code);
+            let missed = assessment.missed_in(assessed).filter(|missed| missed.check.code == code);
+            let verdicts =
+                own.map(|finding| assessed.judge(finding).verdict).chain(missed.map(|_| Verdict::Fault));
+            // Verdicts are ordered from best to worst, so the maximum is the worst.
+            verdicts.filter(|verdict| *verdict != Verdict::Gone).max().unwrap_or(Verdict::Unknown)
+        };
+        let checks = checks.iter().filter(|check| check.code != code::META_001);
         let silent =
             group.peers.iter().filter(|peer| peer.answer == Answer::None && peer.symptoms.absent_epochs == 0);
         Self {
@@ -39,28 +58,37 @@ impl GroupNumbers {
             silent: silent.filter(|peer| !reasons::was_not_polled(assessed.epoch, peer)).count() as u64,
             not_current: group.peers.iter().filter(|peer| peer.symptoms.behind.is_some()).count() as u64,
             lag: group.peers.iter().filter_map(|peer| peer.row.as_ref()).map(|row| row.lag).max(),
+            checks: checks.map(|check| (check.code, worst(check.code))).collect(),
         }
+    }
+
+    pub(crate) fn labels(&self) -> [(&'static str, &str); 2] {
+        [("domain", &self.numbers.domain), ("group", &self.numbers.name)]
     }
 }
 
-/// The values for a peer's metrics.
-#[derive(Clone, Debug)]
+/// A peer and the values for its metrics. JSON shows only its ID and name.
+#[derive(Clone, Debug, Serialize)]
 pub(crate) struct PeerNumbers {
-    /// The name of the peer's meta group.
+    #[serde(skip)]
     pub(crate) group: String,
     /// The group's domain; empty for none.
+    #[serde(skip)]
     pub(crate) domain: String,
-    /// The peer ID.
     pub(crate) id: String,
     /// The server name; `None` if no server ever reported it.
     pub(crate) name: Option<String>,
     /// The cluster that the peer last responded from; empty if unknown.
+    #[serde(skip)]
     pub(crate) cluster: String,
     /// The META_001 verdict on whether the peer is offline.
+    #[serde(skip)]
     pub(crate) verdict: Verdict,
     /// Whether this peer is the leader, whose peer list is authoritative.
+    #[serde(skip)]
     pub(crate) leader: bool,
     /// The peer's entry in the leader's peer list; `None` without a list, and for the leader itself.
+    #[serde(skip)]
     pub(crate) row: Option<Row>,
 }
 
@@ -77,42 +105,24 @@ impl PeerNumbers {
             row: peer.row.clone(),
         }
     }
-}
 
-/// The result of one check for a meta group. For a per-peer check, this is the result of the worst peer.
-#[derive(Clone, Debug)]
-pub(crate) struct CheckNumbers {
-    /// The code of the check.
-    pub(crate) check: &'static str,
-    /// The name of the group.
-    pub(crate) group: String,
-    /// The group's domain; empty for none.
-    pub(crate) domain: String,
-    /// The check's verdict; [`Verdict::Unknown`] if the check has no finding for this group.
-    pub(crate) verdict: Verdict,
-}
+    /// Builds the peer from a watcher's alert, for when the command's own polls don't show that peer. This happens
+    /// without a leader, because no server then lists the silent peers.
+    pub(super) fn of_unlisted(alert: &OpenAlert, group: Option<&GroupView>) -> Option<Self> {
+        let id = alert.peer.clone()?;
+        Some(Self {
+            group: alert.group.clone(),
+            domain: group.map_or("", |group| group.domain.as_str()).to_owned(),
+            name: Some(alert.name.clone()).filter(|name| *name != id),
+            id,
+            cluster: String::new(),
+            verdict: Verdict::Fault,
+            leader: false,
+            row: None,
+        })
+    }
 
-impl CheckNumbers {
-    /// Returns the results of these checks for a group, except META_001, which has its own metrics.
-    pub(in crate::present) fn of_group(
-        assessed: &GroupAssessment<'_>,
-        checks: &[&'static Check],
-    ) -> Vec<Self> {
-        let group = assessed.view;
-        let worst = |check: &Check| {
-            let own = assessed.found.iter().filter(|finding| finding.check == check.code);
-            let verdicts = own.map(|finding| assessed.judge(finding).verdict);
-            // Verdicts are ordered from best to worst, so the maximum is the worst.
-            verdicts.filter(|verdict| *verdict != Verdict::Gone).max().unwrap_or(Verdict::Unknown)
-        };
-        let reported = checks.iter().filter(|check| !check::is_about_peers_online(check));
-        reported
-            .map(|check| Self {
-                check: check.code,
-                group: group.key.as_str().to_owned(),
-                domain: group.domain.as_str().to_owned(),
-                verdict: worst(check),
-            })
-            .collect()
+    pub(crate) fn labels(&self) -> [(&'static str, &str); 3] {
+        [("domain", &self.domain), ("group", &self.group), ("peer", &self.id)]
     }
 }

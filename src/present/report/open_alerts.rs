@@ -3,14 +3,12 @@
 //! A command polls only briefly, so it could print OK between two crashes of a crash loop. The watcher
 //! therefore explains its open alerts, and the command adds them to its own report.
 
-use super::{CheckReport, FindingReport, PeerNumbers, PeerReport, Status, summary};
+use super::FindingReport;
 use crate::base::code;
-use crate::base::rules::{Basis, Limits, Rules};
 use crate::decide::alert::Alert;
-use crate::decide::check::{self, Subject, Verdict};
 use crate::decide::open_alert::{AlertExplanation, OpenAlert};
-use crate::message::{ActiveAlert, Advice, LIST_MAX, State};
-use crate::present::assessment::{AssessedFinding, Assessment, reasons};
+use crate::message::{ActiveAlert, LIST_MAX};
+use crate::present::assessment::Assessment;
 
 /// Returns an alert's current summary, cause and advice. They are empty if the latest poll has no finding for
 /// the alert.
@@ -49,124 +47,19 @@ pub(crate) fn all(assessment: &Assessment<'_>) -> impl Iterator<Item = OpenAlert
     })
 }
 
-impl CheckReport {
-    /// Adds the watcher's alerts about faults that this command's own polls did not find.
-    pub(crate) fn with_alerts(
-        mut self,
-        alerts: &[OpenAlert],
-        assessment: &Assessment<'_>,
-        rules: &Rules,
-    ) -> Self {
-        let with_alert = |alert| Some((finding(alert, assessment, rules)?, alert));
-        let (added, added_alerts): (Vec<_>, Vec<_>) = alerts.iter().filter_map(with_alert).unzip();
-        if added.is_empty() {
-            return self;
-        }
-        // Drop the generic "no server responded" reason, because the watcher's alert gives more detail.
-        self.unknown.retain(|reason| reason != reasons::SELECTION_UNREACHABLE);
-        let key = |finding: &FindingReport| {
-            (finding.check, finding.group.clone(), finding.peer.as_ref().map(|peer| peer.id.clone()))
-        };
-        self.findings.retain(|own| added.iter().all(|finding| key(finding) != key(own)));
-        let status = added.iter().map(FindingReport::status).fold(self.status, Status::max);
-        for finding in added {
-            let series =
-                self.checks.iter_mut().filter(|it| it.check == finding.check && it.group == finding.group);
-            series.for_each(|it| it.verdict = Verdict::Fault);
-            // An unreachable site (META_101) is listed before other findings with the same status.
-            let rank = |it: &FindingReport| (it.status(), it.check == code::META_101);
-            let at = self.findings.iter().take_while(|own| rank(own) >= rank(&finding)).count();
-            self.findings.insert(at, finding);
-        }
-        let mut assessment = assessment.clone();
-        assessment.status = status;
-        self.summary = summary::of_system(&assessment, &self.findings, &added_alerts).0;
-        (self.status, self.code) = (status, status.code());
-        self
-    }
-}
-
-/// Converts a watcher's alert into a finding for a command's report. Returns `None` if the alert isn't
-/// firing, if the command's own finding supersedes it, or if the command's `--checks`, `--basis` or limits
-/// exclude it.
-pub(in crate::present) fn finding(
-    alert: &OpenAlert,
-    assessment: &Assessment<'_>,
-    rules: &Rules,
-) -> Option<FindingReport> {
-    let check = check::by_code(&alert.check)
-        .filter(|check| alert.state == State::Firing && (rules.checks.is_none() || check.is_chosen(rules)))?;
-    let group = assessment.group(&alert.group.as_str().into());
-    let is_same = |assessed: &AssessedFinding<'_>| alert.is_about(assessed.finding);
-    let own = group.and_then(|group| {
-        Some(FindingReport::new(group.assessed_findings().find(is_same)?, group, assessment))
-    });
-    // Only the watcher knows whether a server was removed, and which.
-    let is_about_removal = |own: &FindingReport| {
-        let theirs = &alert.explanation.advice;
-        !theirs.is_empty() && own.advice.iter().chain(theirs).any(Advice::is_removal_warning)
-    };
-    let is_settled = |own: &FindingReport| {
-        let status = Status::of_incident(alert.state, alert.severity);
-        own.status() > status
-            || (own.status() == status && !(check.about == Subject::Condition && is_about_removal(own)))
-            || (own.measure.is_some() && rules.limits != Limits::default())
-    };
-    // Ignore the watcher's warning if our own poll shows that the peer or group is back. Other warnings are
-    // kept, because a single poll cannot disprove a fault that takes time to detect, such as a crash loop.
-    let is_outdated = |own: &FindingReport| {
-        !alert.is_critical() && check.about == Subject::Membership && own.verdict.is_well()
-    };
-    if own.as_ref().is_some_and(|own| is_settled(own) || is_outdated(own))
-        || (check.code == code::META_001 && rules.basis == Basis::Reported)
-    {
-        return None;
-    }
-    let domain = group.map(|group| group.view.domain.as_str().to_owned()).unwrap_or_default();
-    Some(FindingReport {
-        check: check.code,
-        group: alert.group.clone(),
-        peer: own.and_then(|own| own.peer).or_else(|| unlisted_peer(alert, &domain)),
-        verdict: Verdict::Fault,
-        severity: alert.severity,
-        measure: None,
-        held: Some(State::Firing),
-        basis: None,
-        cause: alert.explanation.cause.clone(),
-        diagnosis: Vec::new(),
-        advice: alert.explanation.advice.clone(),
-        summary: alert.summary(),
-    })
-}
-
-/// Builds the peer from the alert, for when the command's own polls don't show that peer. This happens
-/// without a leader, because no server then lists the silent peers.
-fn unlisted_peer(alert: &OpenAlert, domain: &str) -> Option<PeerReport> {
-    let id = alert.peer.clone()?;
-    let name = Some(alert.name.clone()).filter(|name| *name != id);
-    let numbers = PeerNumbers {
-        group: alert.group.clone(),
-        domain: domain.to_owned(),
-        id: id.clone(),
-        name: name.clone(),
-        cluster: String::new(),
-        verdict: Verdict::Fault,
-        leader: false,
-        row: None,
-    };
-    Some(PeerReport { id, name, numbers })
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
     use crate::base::name::PeerId;
+    use crate::base::rules::{Basis, Rules};
     use crate::message::Monitor;
     use crate::observe::asset_snapshot::fixture::FakeCluster;
     use crate::pipeline::{Pipeline, Settings};
+    use crate::present::assets::AssetOverview;
     use crate::present::report::selection::ChosenGroups;
+    use crate::present::report::{CheckReport, Status};
 
     /// Returns the `check` report for a cluster that looks healthy, while a watcher has the given alert open.
     fn report(rules: Rules, check: &str, peer: Option<&str>, severity: &str) -> CheckReport {
@@ -192,13 +85,13 @@ mod tests {
         let gathered = cluster.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
         let result = pipeline.step(&gathered);
         let result = chosen.selected(&result);
-        let assessment = Assessment::new(&result, pipeline.alert_table());
         // The alert is in the format of a 0.2.0 watcher, which sends no summary, cause or advice.
         let alerts = serde_json::from_value::<Vec<OpenAlert>>(json!([{
             "check": check, "group": group, "peer": peer.map(PeerId::of_server), "name": peer.unwrap_or("_"),
             "state": "firing", "severity": severity, "incident": "a", "seq": 1, "since": "2026-01-31T22:00:00Z",
         }]));
-        CheckReport::full(&assessment, 1).with_alerts(&alerts.expect("alerts"), &assessment, &rules)
+        let (own, alerts) = (pipeline.alert_table(), alerts.expect("alerts"));
+        CheckReport::full(&Assessment::of_command(&result, own, AssetOverview::NONE, &alerts, &rules), 1)
     }
 
     #[test]

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::exposition::{Exposition, Family, Format, number};
-use super::numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
+use super::numbers::{GroupNumbers, PeerNumbers};
 use super::{CheckReport, FindingReport, Report};
 use crate::base::code;
 use crate::decide::check::{CHECKS, Verdict};
@@ -37,14 +37,14 @@ pub(crate) fn of_check(page: &mut Exposition, report: &CheckReport) {
     of_epoch(page, epoch);
     let groups: Vec<&GroupNumbers> = report.groups.iter().collect();
     of_groups(page, &groups);
-    of_checks(page, &report.checks);
+    of_checks(page, &groups);
     of_peers(page, &peers(&report.findings));
 }
 
 fn peers(findings: &[FindingReport]) -> Vec<PeerNumbers> {
     let of_peers = findings.iter().filter(|finding| finding.check == code::META_001);
     let mut peers: Vec<PeerNumbers> = of_peers
-        .filter_map(|finding| Some(finding.peer.as_ref()?.numbers.clone()))
+        .filter_map(|finding| finding.peer.clone())
         .filter(|peer| peer.verdict != Verdict::Gone)
         .collect();
     peers.sort_by(|one, other| (&one.group, &one.id).cmp(&(&other.group, &other.id)));
@@ -115,32 +115,28 @@ pub(crate) fn of_groups(page: &mut Exposition, groups: &[&GroupNumbers]) {
     for (name, help, value) in metrics {
         let mut family = page.gauge(name, help);
         for group in groups {
-            let labels = [("domain", group.numbers.domain.as_str()), ("group", group.numbers.name.as_str())];
-            family.sample(&labels, value(group));
+            family.sample(&group.labels(), value(group));
         }
     }
     let help = "The leader of the meta group; empty if there is none.";
     let mut family = page.info("metawatch_meta_group_info", help);
     for group in groups {
-        let leader = group.numbers.leader.as_deref().unwrap_or_default();
-        let labels = [
-            ("domain", group.numbers.domain.as_str()),
-            ("group", group.numbers.name.as_str()),
-            ("leader", leader),
-        ];
-        family.sample(&labels, 1);
+        let [domain, name] = group.labels();
+        family.sample(&[domain, name, ("leader", group.numbers.leader.as_deref().unwrap_or_default())], 1);
     }
 }
 
 /// Writes the results of the checks for the groups.
-pub(crate) fn of_checks(page: &mut Exposition, checks: &[CheckNumbers]) {
+pub(crate) fn of_checks(page: &mut Exposition, groups: &[&GroupNumbers]) {
     let help =
         "Result of each check for the group, or for its worst peer: 0 passing, 1 failing, NaN unknown.";
     let mut family = page.gauge("metawatch_meta_check", help);
     for check in CHECKS {
-        for result in checks.iter().filter(|result| result.check == check.code) {
-            let labels = [("check", result.check), ("domain", &result.domain), ("group", &result.group)];
-            family.sample(&labels, of_verdict(result.verdict, Verdict::Fault));
+        for group in groups {
+            for (code, verdict) in group.checks.iter().filter(|(code, _)| *code == check.code) {
+                let [domain, name] = group.labels();
+                family.sample(&[("check", code), domain, name], of_verdict(*verdict, Verdict::Fault));
+            }
         }
     }
 }
@@ -157,8 +153,7 @@ fn of_verdict(verdict: Verdict, what: Verdict) -> &'static str {
 pub(crate) fn of_peers(page: &mut Exposition, peers: &[PeerNumbers]) {
     let each = |mut family: Family<'_>, value: &dyn Fn(&PeerNumbers) -> String| {
         for peer in peers {
-            let labels = [("domain", peer.domain.as_str()), ("group", &peer.group), ("peer", &peer.id)];
-            family.sample(&labels, value(peer));
+            family.sample(&peer.labels(), value(peer));
         }
     };
     let offline = "Whether the peer is offline (META_001). NaN if unknown.";
@@ -183,14 +178,9 @@ pub(crate) fn of_peers(page: &mut Exposition, peers: &[PeerNumbers]) {
     let help = "The name of the peer, and the cluster it was last seen in.";
     let mut family = page.info("metawatch_meta_peer_info", help);
     for peer in peers {
-        let labels = [
-            ("cluster", peer.cluster.as_str()),
-            ("domain", &peer.domain),
-            ("group", &peer.group),
-            ("name", peer.name.as_deref().unwrap_or_default()),
-            ("peer", &peer.id),
-        ];
-        family.sample(&labels, 1);
+        let [domain, group, id] = peer.labels();
+        let name = peer.name.as_deref().unwrap_or_default();
+        family.sample(&[("cluster", &peer.cluster), domain, group, ("name", name), id], 1);
     }
 }
 
@@ -209,9 +199,8 @@ pub(crate) fn of_assets<'a>(
 ) {
     for (name, help, value) in ASSET_METRICS {
         let mut family = page.gauge(name, help);
-        for GroupNumbers { numbers, .. } in groups.clone() {
-            let labels = [("domain", numbers.domain.as_str()), ("group", &numbers.name)];
-            family.sample(&labels, number(assets.of_group(&numbers.name).map(value)));
+        for group in groups.clone() {
+            family.sample(&group.labels(), number(assets.of_group(&group.numbers.name).map(value)));
         }
     }
 }

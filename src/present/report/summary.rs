@@ -5,8 +5,9 @@ use crate::base::name::{printable, shortened};
 use crate::decide::advice::{Caution, may_all_be_disabled};
 use crate::decide::asset_text::counted;
 use crate::decide::check::Verdict;
-use crate::decide::open_alert::OpenAlert;
-use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
+use crate::present::assessment::{
+    AssessedFinding, Assessment, GroupAssessment, MissedAlert, Status, reasons,
+};
 use crate::publish::event;
 
 /// The maximum length of the summary, in bytes.
@@ -27,12 +28,14 @@ enum Form {
 /// watcher's alerts from which some of them were made.
 pub(super) fn of_system(
     assessment: &Assessment<'_>,
+    status: Status,
     findings: &[FindingReport],
-    alerts: &[&OpenAlert],
+    alerts: &[MissedAlert<'_>],
 ) -> (String, Vec<String>) {
-    let problem = problem(assessment, findings, alerts);
-    let worst = findings.iter().find(|finding| finding.is_bad() && finding.status() == assessment.status);
-    let numbers_in = |form| numbers(assessment, findings, worst.map(|finding| finding.group.as_str()), form);
+    let problem = problem(assessment, status, findings, alerts);
+    let worst = findings.iter().find(|finding| finding.is_bad() && finding.status() == status);
+    let numbers_in =
+        |form| numbers(assessment, status, findings, worst.map(|finding| finding.group.as_str()), form);
     let fitting = |numbers: &[String]| {
         Some([problem.as_slice(), numbers].concat().join("; ")).filter(|line| line.len() <= SUMMARY_MAX)
     };
@@ -41,13 +44,13 @@ pub(super) fn of_system(
     }
     let sums = || event::sums(assessment.groups.len(), &assessment.step.view.epoch);
     let line = fitting(&numbers_in(Form::Brief)).or(problem).unwrap_or_else(sums);
-    (line, if assessment.status == Status::Ok { Vec::new() } else { numbers_in(Form::Note) })
+    (line, if status == Status::Ok { Vec::new() } else { numbers_in(Form::Note) })
 }
 
 /// Words the caution. Without a meta group there is no finding, and the servers may never have had JetStream.
-fn caution(assessment: &Assessment<'_>, alerts: &[&OpenAlert]) -> Option<String> {
+fn caution(assessment: &Assessment<'_>, alerts: &[MissedAlert<'_>]) -> Option<String> {
     let caution =
-        alerts.iter().map(|alert| alert.explanation.caution).fold(assessment.caution(), Option::max);
+        alerts.iter().map(|it| it.alert.explanation.caution).fold(assessment.caution(), Option::max);
     let without_group = || {
         let text = Caution::RestartOrReload.text();
         may_all_be_disabled(&assessment.step.view).then(|| format!("{text} if the servers had streams"))
@@ -57,9 +60,14 @@ fn caution(assessment: &Assessment<'_>, alerts: &[&OpenAlert]) -> Option<String>
 
 /// Describes the problem that determines the overall status, and counts the other findings with that status.
 /// Only the description is shortened to fit, never the count or the caution.
-fn problem(assessment: &Assessment<'_>, findings: &[FindingReport], alerts: &[&OpenAlert]) -> Option<String> {
-    let Assessment { step, status, groups, incidents, unknown, .. } = assessment;
-    let mut worst = findings.iter().filter(|finding| finding.is_bad() && finding.status() == *status);
+fn problem(
+    assessment: &Assessment<'_>,
+    status: Status,
+    findings: &[FindingReport],
+    alerts: &[MissedAlert<'_>],
+) -> Option<String> {
+    let Assessment { step, groups, incidents, unknown, .. } = assessment;
+    let mut worst = findings.iter().filter(|finding| finding.is_bad() && finding.status() == status);
     let first = worst.next();
     let text = match (first, status) {
         (Some(first), _) if first.peer.is_some() && groups.len() > 1 => {
@@ -113,8 +121,11 @@ fn headline(assessment: &Assessment<'_>, report: &FindingReport) -> Option<Strin
 }
 
 /// Returns the short headline of the watcher's alert, if `report` was made from one about a whole group.
-fn watcher_headline(alerts: &[&OpenAlert], report: &FindingReport) -> Option<String> {
-    let alert = alerts.iter().find(|alert| alert.check == report.check && alert.group == report.group)?;
+fn watcher_headline(alerts: &[MissedAlert<'_>], report: &FindingReport) -> Option<String> {
+    let alert = alerts
+        .iter()
+        .map(|it| it.alert)
+        .find(|alert| alert.check == report.check && alert.group == report.group)?;
     alert.explanation.headline.as_deref().map(|headline| printable(headline).into_owned())
 }
 
@@ -123,6 +134,7 @@ fn watcher_headline(alerts: &[&OpenAlert], report: &FindingReport) -> Option<Str
 /// group comes first and other healthy groups are omitted.
 fn numbers(
     assessment: &Assessment<'_>,
+    status: Status,
     findings: &[FindingReport],
     subject: Option<&str>,
     form: Form,
@@ -148,7 +160,7 @@ fn numbers(
         } else {
             event::peers_online_as_listed(view, impact)
         };
-        let numbers = match (assessment.status, &group.view.authority) {
+        let numbers = match (status, &group.view.authority) {
             (Status::Ok, Some(leader)) if !is_brief => format!("{online}, leader {}", leader.name),
             (Status::Unknown, Some(leader)) if leader.complete => {
                 format!("according to leader {}, {online}", leader.name)

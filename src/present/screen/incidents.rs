@@ -34,7 +34,7 @@ pub(super) fn lines(
     let mut lines = Vec::new();
     // If the quorum is lost, skip the incidents of unresponsive peers, because the peer table shows those
     // peers.
-    let shown = status.incidents.iter().filter(|it| details || !status.is_part_of_lost_quorum(it));
+    let shown = status.incidents.iter().filter(|it| details || !it.is_part_of_lost_quorum(&status.incidents));
     for (index, incident) in shown.enumerate() {
         lines.push(head(incident, index == 0, now_ns, names));
         if details || index <= size.rows / ROWS_OF_DETAILS {

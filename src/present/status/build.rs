@@ -1,23 +1,25 @@
 //! Builds the status of a system from the result of an epoch.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
 
 use super::{
     EpochStatus, GroupStatus, IncidentStatus, Limits, NOTES_MAX, PeerStatus, PublishingStatus, RecentEvents,
     SystemStatus, Totals, WatcherStatus,
 };
-use crate::base::code;
-use crate::base::name::Name;
+use crate::base::name::{Name, printable};
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::{Alert, AlertTable, Identity};
 use crate::decide::asset_text::counted;
 use crate::decide::check::{self, Verdict};
 use crate::decide::impact::carries_impact;
-use crate::message::{ActiveAlert, Monitor, State};
+use crate::decide::open_alert::OpenAlert;
+use crate::message::{ActiveAlert, Monitor};
 use crate::observe::view::PeerView;
 use crate::pipeline::Step;
-use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
+use crate::present::assessment::{
+    AssessedFinding, Assessment, Counts, GroupAssessment, MissedAlert, Status, reasons,
+};
 use crate::present::assets::AssetOverview;
 use crate::present::report::selection::ChosenGroups;
 use crate::present::report::{FindingReport, words};
@@ -67,21 +69,6 @@ impl SystemStatus {
         status
     }
 
-    /// Whether an incident is only a symptom of a lost quorum: the peer doesn't respond, and the first
-    /// incident in the list is the lost quorum of the peer's group.
-    pub(crate) fn is_part_of_lost_quorum(
-        &self,
-        IncidentStatus { incident, evidence, .. }: &IncidentStatus,
-    ) -> bool {
-        let is_its_quorum = |worst: &IncidentStatus| {
-            let worst = &worst.incident;
-            worst.check == code::META_006 && worst.state == State::Firing && worst.group == incident.group
-        };
-        incident.check == code::META_001
-            && !evidence.as_ref().is_some_and(|evidence| evidence.answers)
-            && self.incidents.first().is_some_and(is_its_quorum)
-    }
-
     /// Adds notes about affected streams and consumers, and about peers that are catching up. Omits the
     /// stream names if the summary already lists them.
     pub(crate) fn note_assets(&mut self, assets: &AssetOverview) {
@@ -124,24 +111,41 @@ impl SystemStatus {
         context: &StatusContext<'_>,
     ) -> Self {
         let step @ Step { view, heartbeat, .. } = assessment.step;
-        let StatusContext { recent, totals, monitor, since, system, limits, .. } = *context;
-        let (counts, incidents) = (assessment.counts(), assessment.incidents.iter().take(limits.incidents));
-        let notes = view.remarks().take(NOTES_MAX).cloned().collect();
-        let mut status = Self {
+        let StatusContext { recent, totals, monitor, since, system, login, limits, .. } = *context;
+        let own_counts = assessment.counts();
+        let own = assessment.incidents.iter().take(limits.incidents);
+        let own: Vec<_> = own.map(|alert| incident(alert, assessment, login)).collect();
+        let own_summary = summary(assessment, &own, own_counts);
+        let omitted_incidents = own_counts.incidents - own.len() as u64;
+        let (incidents, title) = with_missed(own, &assessment.missed, login);
+        let groups = groups(assessment, limits);
+        let shown_not_ok = groups.iter().filter(|group| group.status != Status::Ok).count() as u64;
+        let counts = Counts {
+            incidents: incidents.len() as u64 + omitted_incidents,
+            groups_not_ok: own_counts.groups_not_ok.max(shown_not_ok),
+            ..own_counts
+        };
+        let omitted = [
+            ("groups", counts.groups - groups.len() as u64),
+            ("incidents", omitted_incidents),
+            ("notes", view.remarks().count().saturating_sub(NOTES_MAX) as u64),
+        ];
+        let omitted = omitted.into_iter().filter(|(_, omitted)| *omitted > 0);
+        Self {
             v: 1,
             timestamp: view.epoch.closed.to_string(),
             status: assessment.status,
-            summary: String::new(),
+            summary: title.map_or(own_summary, |title| with_more_incidents(title, &incidents, counts)),
             system: system.map(str::to_owned),
             only: Vec::new(),
             interval_ms: heartbeat.interval_ms,
             epoch: epoch_status(step, monitor),
             counts,
-            groups: groups(assessment, limits),
-            incidents: incidents.map(|alert| incident(alert, assessment, context.login)).collect(),
+            groups,
+            incidents,
             recent: recent.iter().cloned().collect(),
-            notes,
-            left_out: BTreeMap::new(),
+            notes: view.remarks().take(NOTES_MAX).cloned().collect(),
+            left_out: omitted.map(|(list, omitted)| (list.to_owned(), omitted)).collect(),
             watcher: WatcherStatus {
                 monitor: monitor.clone(),
                 since: since.to_string(),
@@ -152,30 +156,19 @@ impl SystemStatus {
             history: None,
             watchers: None,
             credentials_rejected: None,
-        };
-        status.summary = summary(assessment, &status);
-        let omitted = [
-            ("groups", counts.groups - status.groups.len() as u64),
-            ("incidents", counts.incidents - status.incidents.len() as u64),
-            ("notes", view.remarks().count().saturating_sub(NOTES_MAX) as u64),
-        ];
-        let omitted = omitted.into_iter().filter(|(_, omitted)| *omitted > 0);
-        status.left_out = omitted.map(|(list, omitted)| (list.to_owned(), omitted)).collect();
-        status
+        }
     }
 }
 
 /// Returns the status summary. If the worst incident is firing, the summary of its notification is used.
 /// Otherwise, the summary combines the worst incident (if any), the impact and the peer counts.
-fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
-    if let Some(explanations) = assessment.incidents.first().and_then(|worst| assessment.page_summary(worst))
-    {
-        return with_more_incidents(explanations, status);
+fn summary(assessment: &Assessment<'_>, incidents: &[IncidentStatus], counts: Counts) -> String {
+    if let Some(page) = assessment.incidents.first().and_then(|worst| assessment.page_summary(worst)) {
+        return with_more_incidents(page, incidents, counts);
     }
     let view = &assessment.step.view;
-    let counts = status.counts;
     let mut parts = Vec::new();
-    if let Some(worst) = status.incidents.first() {
+    if let Some(worst) = incidents.first() {
         let more = counts.incidents - 1;
         let more = if more > 0 { format!(" (and {more} more)") } else { String::new() };
         parts.push(format!("{}{more}", worst.summary));
@@ -193,9 +186,9 @@ fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
 }
 
 /// Appends the number of other incidents to the summary of the worst one.
-pub(super) fn with_more_incidents(worst: String, status: &SystemStatus) -> String {
-    let parts = status.incidents.iter().filter(|it| status.is_part_of_lost_quorum(it)).count();
-    match status.counts.incidents - 1 - parts as u64 {
+fn with_more_incidents(worst: String, incidents: &[IncidentStatus], counts: Counts) -> String {
+    let parts = incidents.iter().filter(|it| it.is_part_of_lost_quorum(incidents)).count();
+    match counts.incidents - 1 - parts as u64 {
         0 => worst,
         more => format!("{worst} And {}.", counted(more, "more incident")),
     }
@@ -218,9 +211,12 @@ fn groups(assessment: &Assessment<'_>, limits: Limits) -> Vec<GroupStatus> {
     let shown = assessment.ranked().into_iter().take(limits.groups).map(|group| {
         let status = group_status(group, room, limits.reporters);
         room -= status.peers.len();
-        status
+        let worst = assessment.missed_in(group).map(MissedAlert::status).fold(status.status, Ord::max);
+        GroupStatus { status: worst, ..status }
     });
-    shown.collect()
+    let mut groups: Vec<_> = shown.collect();
+    groups.sort_by_key(|group| Reverse(group.status));
+    groups
 }
 
 /// Returns the status of a group with at most `room` peers.
@@ -311,6 +307,61 @@ fn incident(alert: &Alert, assessment: &Assessment<'_>, connection_flags: &str) 
         diagnosis: alert.diagnosis.clone(),
         advice,
         flaps: alert.flaps,
+    }
+}
+
+/// Returns `incidents` with the missed alerts in place of those about the same subjects. If a missed alert is the
+/// worst of them, also returns its title.
+fn with_missed(
+    mut incidents: Vec<IncidentStatus>,
+    missed: &[MissedAlert<'_>],
+    connection_flags: &str,
+) -> (Vec<IncidentStatus>, Option<String>) {
+    let mut title = None;
+    for missed @ MissedAlert { alert, .. } in missed {
+        incidents.retain(|IncidentStatus { incident: own, .. }| {
+            !alert.has_subject(&own.check, &own.group, own.peer.as_deref())
+        });
+        let is_as_bad = |it: &&IncidentStatus| {
+            Status::of_incident(it.incident.state, it.incident.severity) >= missed.status()
+        };
+        let place = incidents.iter().take_while(is_as_bad).count();
+        if place == 0 {
+            title =
+                Some(alert.explanation.page.as_deref().map_or(alert.summary(), |it| printable(it).into()));
+        }
+        incidents.insert(place, missed_incident(missed, connection_flags));
+    }
+    (incidents, title)
+}
+
+fn missed_incident(missed: &MissedAlert<'_>, connection_flags: &str) -> IncidentStatus {
+    let OpenAlert { check, group, peer, name, state, severity, since, incident, seq, explanation } =
+        missed.alert.clone();
+    IncidentStatus {
+        incident: ActiveAlert {
+            check,
+            group,
+            peer,
+            name,
+            state,
+            severity,
+            incident,
+            seq,
+            since,
+            summary: None,
+            quorum_incident: None,
+            flaps: None,
+        },
+        title: missed.check.title.to_owned(),
+        summary: missed.alert.summary(),
+        verdict: Some(Verdict::Fault),
+        basis: None,
+        cause: explanation.cause,
+        evidence: None,
+        diagnosis: Vec::new(),
+        advice: explanation.advice.into_iter().map(|advice| advice.with_login(connection_flags)).collect(),
+        flaps: 0,
     }
 }
 

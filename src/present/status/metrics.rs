@@ -4,7 +4,7 @@
 //! The series of meta groups have the same names as in `metawatch check --format prometheus`. Names of
 //! servers and leaders are in `_info` series. A peer is identified by its id, a group by its name and domain.
 
-use super::numbers::{GroupSeries, Numbers, ROLES, Seen};
+use super::numbers::{Numbers, ROLES, Seen};
 use crate::present::report::exposition::{Exposition, Format};
 use crate::present::report::numbers::GroupNumbers;
 use crate::present::report::prometheus::{self, EpochNumbers};
@@ -145,20 +145,16 @@ fn system(page: &mut Exposition, seen: &Seen) {
 fn groups(page: &mut Exposition, seen: &Seen) {
     let groups: Vec<&GroupNumbers> = seen.groups.iter().map(|group| &group.numbers).collect();
     prometheus::of_groups(page, &groups);
-    let labels =
-        |group: &GroupSeries| (group.numbers.numbers.domain.clone(), group.numbers.numbers.name.clone());
     let help = "The worst status of the group and its peers: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.";
     let mut family = page.gauge("metawatch_meta_status", help);
     for group in &seen.groups {
-        let (domain, name) = labels(group);
-        family.sample(&[("domain", &domain), ("group", &name)], group.status.code());
+        family.sample(&group.numbers.labels(), group.status.code());
     }
     let help = "Leader changes seen by polls.";
     let mut family = page.counter("metawatch_meta_leader_changes_total", help);
     for group in &seen.groups {
-        let (domain, name) = labels(group);
-        family.sample(&[("domain", &domain), ("group", &name)], group.leader_changes);
+        family.sample(&group.numbers.labels(), group.leader_changes);
     }
-    prometheus::of_checks(page, &seen.checks);
+    prometheus::of_checks(page, &groups);
     prometheus::of_peers(page, &seen.peers);
 }

@@ -17,7 +17,7 @@ use crate::message::{Monitor, Severity, State};
 use crate::observe::view::ClusterView;
 use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, Status};
-use crate::present::report::numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
+use crate::present::report::numbers::{GroupNumbers, PeerNumbers};
 
 /// The maximum number of groups that get their own series.
 pub(crate) const GROUPS_MAX: usize = 200;
@@ -75,8 +75,6 @@ pub(crate) struct Seen {
     pub(crate) incidents: Vec<(&'static str, Severity, State, u64)>,
     /// The groups, ordered by name.
     pub(crate) groups: Vec<GroupSeries>,
-    /// The results of the checks for the groups.
-    pub(crate) checks: Vec<CheckNumbers>,
     /// The peers, ordered by group and id.
     pub(crate) peers: Vec<PeerNumbers>,
     /// The number of groups omitted because of [`GROUPS_MAX`].
@@ -113,7 +111,7 @@ impl Seen {
         peers.sort_by(|one, other| (&one.group, &one.id).cmp(&(&other.group, &other.id)));
         shown.sort_by_key(|group| &group.view.key);
         let groups = shown.iter().map(|group| GroupSeries {
-            numbers: GroupNumbers::new(group),
+            numbers: GroupNumbers::new(group, assessment, &step.checks),
             status: group.status,
             leader_changes: leaders.of(&group.view.key),
         });
@@ -130,7 +128,6 @@ impl Seen {
             groups_left_out: (view.groups.len() - groups.len()) as u64,
             peers_left_out: all_peers.saturating_sub(peers.len()) as u64,
             groups: groups.collect(),
-            checks: shown.iter().flat_map(|group| CheckNumbers::of_group(group, &step.checks)).collect(),
             peers,
         }
     }

@@ -64,8 +64,9 @@ impl Observer {
     }
 
     pub(super) fn check(&self) -> CheckReport {
-        let (assessment, rules) = (self.assessment(), &self.pipeline.settings().rules);
-        CheckReport::brief(&assessment, 1).with_alerts(&self.pipeline.watcher_alerts, &assessment, rules)
+        let (step, own) = (self.last.as_ref().unwrap(), self.pipeline.alert_table());
+        let (heard, rules) = (&self.pipeline.watcher_alerts, &self.pipeline.settings().rules);
+        CheckReport::brief(&Assessment::of_command(step, own, AssetOverview::NONE, heard, rules), 1)
     }
 
     /// Returns the status, summary, cause and advice that `check` reports for the worst problem, and the

@@ -48,10 +48,9 @@ const SCENARIOS: [&str; 19] = [
 fn assert_outputs(process: &Pipeline, step: &Step, wanted: Status, checks: &BTreeSet<String>) {
     let (Settings { rules, monitor, .. }, heard) = (process.settings(), &process.watcher_alerts);
     let (alerts, plain, since) = (process.alert_table(), Style::new(false), step.view.epoch.closed);
-    let assessment = Assessment::new(step, alerts);
+    let assessment = Assessment::of_command(step, alerts, AssetOverview::NONE, heard, rules);
     let [brief, whole, view] =
-        [CheckReport::brief(&assessment, 1), CheckReport::full(&assessment, 1), table::problems(&assessment)]
-            .map(|report| report.with_alerts(heard, &assessment, rules));
+        [CheckReport::brief(&assessment, 1), CheckReport::full(&assessment, 1), table::problems(&assessment)];
     let [brief, whole] = [&brief, &whole].map(|check| Report { check, assets: AssetOverview::NONE });
     let (recent, totals) = &Default::default();
     let context = StatusContext {
@@ -64,8 +63,7 @@ fn assert_outputs(process: &Pipeline, step: &Step, wanted: Status, checks: &BTre
         login: "",
         limits: Limits::SCREEN,
     };
-    let mut status = SystemStatus::of(&assessment, None, &context);
-    status.add_alerts(heard, &assessment, rules, "");
+    let status = SystemStatus::of(&assessment, None, &context);
     let mut screen = Viewer::new(false);
     screen.take(status.clone().into());
     for page in [
