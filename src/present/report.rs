@@ -25,6 +25,7 @@ use super::text::style;
 use crate::base::code;
 use crate::decide::advice::note_without_a_group;
 use crate::message::EventEpoch;
+use crate::observe::view::EpochFacts;
 pub(crate) use finding::FindingReport;
 pub(crate) use numbers::GroupNumbers;
 
@@ -41,7 +42,7 @@ pub(crate) struct Report<'a> {
 }
 
 /// The overall verdict, with its findings and statistics.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct CheckReport {
     /// The overall status, such as OK or CRITICAL.
     pub(crate) status: Status,
@@ -63,12 +64,9 @@ pub(crate) struct CheckReport {
     pub(crate) epoch: Option<EventEpoch>,
     /// How many times the servers were polled.
     pub(crate) epochs: u64,
-    /// How long the last epoch took.
+    /// The same poll with its exact times, for the metrics.
     #[serde(skip)]
-    pub(crate) elapsed: std::time::Duration,
-    /// When the last epoch ended, in nanoseconds since 1970.
-    #[serde(skip)]
-    pub(crate) closed_ns: Option<i64>,
+    pub(crate) facts: Option<EpochFacts>,
 }
 
 impl CheckReport {
@@ -116,8 +114,7 @@ impl CheckReport {
                 .collect(),
             epoch: Some(step.heartbeat.epoch.clone()),
             epochs,
-            elapsed: view.epoch.closed.since(view.epoch.opened),
-            closed_ns: Some(view.epoch.closed.wall_ns()),
+            facts: Some(view.epoch.clone()),
         }
     }
 
@@ -128,14 +125,7 @@ impl CheckReport {
             code: Status::Unknown.code(),
             summary: message.to_owned(),
             unknown: vec![message.to_owned()],
-            findings: Vec::new(),
-            groups: Vec::new(),
-            warnings: Vec::new(),
-            notes: Vec::new(),
-            epoch: None,
-            epochs: 0,
-            elapsed: std::time::Duration::ZERO,
-            closed_ns: None,
+            ..Self::default()
         }
     }
 

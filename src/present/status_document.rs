@@ -109,7 +109,7 @@ impl StatusDocument {
                 let is_critical = self.critical.contains(&(peer.group.clone(), peer.id.clone()));
                 family.sample(&peer.labels(), u8::from(is_critical));
             }
-            prometheus::of_assets(&mut page, self.assets(), seen.groups.iter().map(|group| &group.numbers));
+            prometheus::of_assets(&mut page, self.assets(), &seen.groups);
         }
         page.into_open_text()
     }

@@ -6,12 +6,13 @@ use crate::decide::check::Verdict;
 use crate::message::{Reason, Severity, State};
 
 /// The result of `metawatch check`, which determines its exit code. Ordered from the best to the worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub(crate) enum Status {
     /// There is positive evidence that every peer of every group is online.
     Ok,
     /// There is not enough evidence.
+    #[default]
     Unknown,
     /// A fault is suspected, or a check with the severity `warning` has failed.
     Warning,

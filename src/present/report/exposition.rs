@@ -65,17 +65,6 @@ fn quality(text: &str) -> u32 {
     thousandths
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum MetricType {
-    Gauge,
-    /// The metric name ends with `_total`.
-    Counter,
-    /// The metric name ends with `_info`, and the value is always 1.
-    Info,
-    /// The count and sum of some observations.
-    Summary,
-}
-
 /// The labels of a sample.
 pub(crate) type Labels<'a> = [(&'static str, &'a str)];
 
@@ -94,36 +83,35 @@ impl Exposition {
 
     /// Starts a gauge, whose value can rise and fall.
     pub(crate) fn gauge(&mut self, name: &'static str, help: &str) -> Family<'_> {
-        self.family(MetricType::Gauge, name, help)
+        self.family("gauge", name, name, help)
     }
 
     /// Starts a counter. `name` ends with `_total`.
     pub(crate) fn counter(&mut self, name: &'static str, help: &str) -> Family<'_> {
-        self.family(MetricType::Counter, name, help)
+        let family = name.strip_suffix("_total").filter(|_| self.format == Format::OpenMetrics);
+        self.family("counter", family.unwrap_or(name), name, help)
     }
 
     /// Starts an info metric, whose data is in its labels. `name` ends with `_info`.
     pub(crate) fn info(&mut self, name: &'static str, help: &str) -> Family<'_> {
-        self.family(MetricType::Info, name, help)
+        match self.format {
+            Format::Prometheus => self.gauge(name, help),
+            Format::OpenMetrics => {
+                self.family("info", name.strip_suffix("_info").unwrap_or(name), name, help)
+            }
+        }
     }
 
     /// Writes a summary metric, with `_count` and `_sum` but no quantiles.
     pub(crate) fn summary(&mut self, name: &'static str, help: &str, count: u64, sum: f64) {
-        let family = self.family(MetricType::Summary, name, help);
-        family.page.sample(&format!("{name}_count"), &[], count);
-        family.page.sample(&format!("{name}_sum"), &[], sum);
+        self.family("summary", name, name, help);
+        self.sample(&format!("{name}_count"), &[], count);
+        self.sample(&format!("{name}_sum"), &[], sum);
     }
 
-    fn family(&mut self, kind: MetricType, name: &'static str, help: &str) -> Family<'_> {
+    /// Writes the header of `family`, whose samples are called `name`.
+    fn family(&mut self, kind: &str, family: &str, name: &'static str, help: &str) -> Family<'_> {
         let open = self.format == Format::OpenMetrics;
-        let (family, kind) = match kind {
-            MetricType::Gauge => (name, "gauge"),
-            MetricType::Counter if open => (name.strip_suffix("_total").unwrap_or(name), "counter"),
-            MetricType::Counter => (name, "counter"),
-            MetricType::Info if open => (name.strip_suffix("_info").unwrap_or(name), "info"),
-            MetricType::Info => (name, "gauge"),
-            MetricType::Summary => (name, "summary"),
-        };
         let help = help.replace('\\', "\\\\").replace('\n', "\\n");
         let help = if open { help.replace('"', "\\\"") } else { help };
         self.line(format_args!("# HELP {family} {help}"));
@@ -139,10 +127,7 @@ impl Exposition {
         self.text.push_str(name);
         for (place, (label, value)) in labels.iter().enumerate() {
             self.text.push(if place == 0 { '{' } else { ',' });
-            self.text.push_str(label);
-            self.text.push_str("=\"");
-            self.text.push_str(&escaped(value));
-            self.text.push('"');
+            self.text.extend([label, "=\"", &escaped(value), "\""]);
         }
         let end = if labels.is_empty() { "" } else { "}" };
         self.line(format_args!("{end} {value}"));

@@ -55,9 +55,9 @@ fn performance_data(report: &CheckReport) -> String {
         Some(named) if fits(&named) => (named, None),
         named => (sums(report), named),
     };
-    if let Some(epoch) = &report.epoch {
+    if let Some(epoch) = &report.facts {
         data.push(format!("servers={};;;0;{}", epoch.heard, epoch.expected));
-        data.push(format!("elapsed={:.3}s", report.elapsed.as_secs_f64()));
+        data.push(format!("elapsed={:.3}s", epoch.closed.since(epoch.opened).as_secs_f64()));
     } else {
         data.push("servers=0".to_owned());
     }

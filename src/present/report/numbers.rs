@@ -8,7 +8,7 @@ use crate::decide::open_alert::OpenAlert;
 use crate::message::EventGroup;
 use crate::observe::view::{Answer, GroupView, PeerView};
 use crate::observe::wire::Row;
-use crate::present::assessment::{Assessment, GroupAssessment, reasons};
+use crate::present::assessment::{Assessment, GroupAssessment, Status, reasons};
 use crate::publish::event;
 
 /// The statistics of a meta group: the values in its events, plus counts of its unhealthy peers.
@@ -27,6 +27,9 @@ pub(crate) struct GroupNumbers {
     pub(crate) not_current: u64,
     /// How many operations the slowest peer is behind; `null` if no leader reported a peer list.
     pub(crate) lag: Option<u64>,
+    /// The worst status of the group and its peers.
+    #[serde(skip)]
+    pub(crate) status: Status,
     /// The verdict of each check by its code. For a per-peer check, this is the verdict on the worst peer.
     #[serde(skip)]
     pub(crate) checks: Vec<(&'static str, Verdict)>,
@@ -58,6 +61,7 @@ impl GroupNumbers {
             silent: silent.filter(|peer| !reasons::was_not_polled(assessed.epoch, peer)).count() as u64,
             not_current: group.peers.iter().filter(|peer| peer.symptoms.behind.is_some()).count() as u64,
             lag: group.peers.iter().filter_map(|peer| peer.row.as_ref()).map(|row| row.lag).max(),
+            status: assessed.status,
             checks: checks.map(|check| (check.code, worst(check.code))).collect(),
         }
     }

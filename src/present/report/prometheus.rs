@@ -8,17 +8,19 @@ use std::time::Duration;
 
 use super::exposition::{Exposition, Family, Format, number};
 use super::numbers::{GroupNumbers, PeerNumbers};
-use super::{CheckReport, FindingReport, Report};
+use super::{CheckReport, Report};
 use crate::base::code;
+use crate::base::stamp::Stamp;
 use crate::decide::check::{CHECKS, Verdict};
 use crate::decide::impact::AssetReport;
+use crate::observe::view::EpochFacts;
 use crate::observe::wire::Row;
 use crate::present::assets::AssetOverview;
 
 pub(crate) fn render(Report { check, assets }: Report<'_>) -> String {
     let mut page = Exposition::new(Format::Prometheus);
     of_check(&mut page, check);
-    of_assets(&mut page, assets, check.groups.iter());
+    of_assets(&mut page, assets, &check.groups);
     page.into_text()
 }
 
@@ -27,37 +29,14 @@ pub(crate) fn of_check(page: &mut Exposition, report: &CheckReport) {
     page.info("metawatch_info", "The version of metawatch.")
         .sample(&[("version", env!("CARGO_PKG_VERSION"))], 1);
     status(page, report.code);
-    let heard = report.epoch.as_ref().map_or(0, |epoch| epoch.heard);
-    let epoch = EpochNumbers {
-        heard,
-        expected: report.epoch.as_ref().map(|epoch| epoch.expected),
-        seconds: report.epoch.as_ref().map(|_| report.elapsed.as_secs_f64()),
-        closed_ns: report.closed_ns,
-    };
-    of_epoch(page, epoch);
-    let groups: Vec<&GroupNumbers> = report.groups.iter().collect();
-    of_groups(page, &groups);
-    of_checks(page, &groups);
-    of_peers(page, &peers(&report.findings));
-}
-
-fn peers(findings: &[FindingReport]) -> Vec<PeerNumbers> {
-    let of_peers = findings.iter().filter(|finding| finding.check == code::META_001);
-    let mut peers: Vec<PeerNumbers> = of_peers
-        .filter_map(|finding| finding.peer.clone())
-        .filter(|peer| peer.verdict != Verdict::Gone)
-        .collect();
+    of_epoch(page, report.facts.as_ref());
+    of_groups(page, &report.groups);
+    of_checks(page, &report.groups);
+    let about_peers = report.findings.iter().filter(|finding| finding.check == code::META_001);
+    let peers = about_peers.filter_map(|finding| finding.peer.as_ref());
+    let mut peers: Vec<_> = peers.filter(|peer| peer.verdict != Verdict::Gone).cloned().collect();
     peers.sort_by(|one, other| (&one.group, &one.id).cmp(&(&other.group, &other.id)));
-    peers
-}
-
-/// The values for the metrics about the last epoch.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct EpochNumbers {
-    pub(crate) heard: u64,
-    pub(crate) expected: Option<u64>,
-    pub(crate) seconds: Option<f64>,
-    pub(crate) closed_ns: Option<i64>,
+    of_peers(page, &peers);
 }
 
 /// Writes the `metawatch_status` gauge. `code` is the exit code of the overall status.
@@ -66,28 +45,26 @@ pub(crate) fn status(page: &mut Exposition, code: u8) {
         .single(code);
 }
 
-/// Writes the response counts, duration and end time of the last epoch.
-pub(crate) fn of_epoch(page: &mut Exposition, epoch: EpochNumbers) {
-    let EpochNumbers { heard, expected, seconds, closed_ns } = epoch;
-    page.gauge("metawatch_servers_heard", "Servers that responded to the last poll.").single(heard);
+/// Writes the response counts, duration and end time of the last epoch, if there was one.
+pub(crate) fn of_epoch(page: &mut Exposition, epoch: Option<&EpochFacts>) {
+    page.gauge("metawatch_servers_heard", "Servers that responded to the last poll.")
+        .single(epoch.map_or(0, |epoch| epoch.heard));
     page.gauge("metawatch_servers_expected", "Servers that should have responded to the last poll.")
-        .single(number(expected));
-    let seconds = number(seconds.map(|seconds| format!("{seconds:.6}")));
-    page.gauge("metawatch_epoch_seconds", "Duration of the last poll.").single(seconds);
-    page.gauge(
-        "metawatch_epoch_timestamp_seconds",
-        "End time of the last poll, in seconds since the Unix epoch.",
-    )
-    .single(number(closed_ns.map(unix_seconds)));
+        .single(number(epoch.map(|epoch| epoch.expected)));
+    let seconds = epoch.map(|epoch| format!("{:.6}", epoch.closed.since(epoch.opened).as_secs_f64()));
+    page.gauge("metawatch_epoch_seconds", "Duration of the last poll.").single(number(seconds));
+    let help = "End time of the last poll, in seconds since the Unix epoch.";
+    let closed = epoch.map(|epoch| unix_seconds(epoch.closed));
+    page.gauge("metawatch_epoch_timestamp_seconds", help).single(number(closed));
 }
 
-/// Converts nanoseconds since 1970 to seconds.
-pub(crate) fn unix_seconds(ns: i64) -> String {
+pub(crate) fn unix_seconds(at: Stamp) -> String {
+    let ns = at.wall_ns();
     format!("{}.{:03}", ns / 1_000_000_000, ns / 1_000_000 % 1_000)
 }
 
 /// Writes the series of the meta groups.
-pub(crate) fn of_groups(page: &mut Exposition, groups: &[&GroupNumbers]) {
+pub(crate) fn of_groups(page: &mut Exposition, groups: &[GroupNumbers]) {
     type Value = fn(&GroupNumbers) -> String;
     let metrics: [(&'static str, &str, Value); 10] = [
         ("metawatch_meta_peers", "Peers of the meta group, including offline ones.", |group| {
@@ -127,7 +104,7 @@ pub(crate) fn of_groups(page: &mut Exposition, groups: &[&GroupNumbers]) {
 }
 
 /// Writes the results of the checks for the groups.
-pub(crate) fn of_checks(page: &mut Exposition, groups: &[&GroupNumbers]) {
+pub(crate) fn of_checks(page: &mut Exposition, groups: &[GroupNumbers]) {
     let help =
         "Result of each check for the group, or for its worst peer: 0 passing, 1 failing, NaN unknown.";
     let mut family = page.gauge("metawatch_meta_check", help);
@@ -192,14 +169,10 @@ fn of_row<T>(peer: &PeerNumbers, of_leader: T, value: impl Fn(&Row) -> Option<T>
 
 /// Writes each group's stream and consumer metrics. They are `NaN` if the group's streams haven't been
 /// listed.
-pub(crate) fn of_assets<'a>(
-    page: &mut Exposition,
-    assets: &AssetOverview,
-    groups: impl Iterator<Item = &'a GroupNumbers> + Clone,
-) {
+pub(crate) fn of_assets(page: &mut Exposition, assets: &AssetOverview, groups: &[GroupNumbers]) {
     for (name, help, value) in ASSET_METRICS {
         let mut family = page.gauge(name, help);
-        for group in groups.clone() {
+        for group in groups {
             family.sample(&group.labels(), number(assets.of_group(&group.numbers.name).map(value)));
         }
     }

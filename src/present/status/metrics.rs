@@ -5,9 +5,8 @@
 //! servers and leaders are in `_info` series. A peer is identified by its id, a group by its name and domain.
 
 use super::numbers::{Numbers, ROLES, Seen};
-use crate::present::report::exposition::{Exposition, Format};
-use crate::present::report::numbers::GroupNumbers;
-use crate::present::report::prometheus::{self, EpochNumbers};
+use crate::present::report::exposition::{Exposition, Format, number};
+use crate::present::report::prometheus;
 
 /// Writes the metrics of the watcher and the monitored system. `numbers` is `None` before the first
 /// connection.
@@ -48,7 +47,7 @@ fn watcher(page: &mut Exposition, numbers: &Numbers) {
     let watchers = "How many watchers there are, including this one.";
     page.gauge("metawatch_watchers", watchers).single(publishing.watchers);
     page.gauge("process_start_time_seconds", "Start time of this watcher, in seconds since the Unix epoch.")
-        .single(prometheus::unix_seconds(since.wall_ns()));
+        .single(prometheus::unix_seconds(*since));
     page.gauge("metawatch_interval_seconds", "The poll interval while the system is healthy.")
         .single(interval.as_secs_f64());
 }
@@ -66,7 +65,7 @@ fn epochs(page: &mut Exposition, numbers: &Numbers) {
         totals.epochs,
         epochs_took.as_secs_f64(),
     );
-    let at = complete.map_or_else(|| "NaN".to_owned(), |at| prometheus::unix_seconds(at.wall_ns()));
+    let at = number(complete.map(prometheus::unix_seconds));
     let help = "Time of the last complete poll, in seconds since the Unix epoch.";
     page.gauge("metawatch_epoch_complete_timestamp_seconds", help).single(at);
     let mut family = page.counter("metawatch_replies_total", "Replies from servers, by result.");
@@ -109,13 +108,7 @@ fn published(page: &mut Exposition, numbers: &Numbers) {
 
 fn system(page: &mut Exposition, seen: &Seen) {
     prometheus::status(page, seen.status.code());
-    let epoch = EpochNumbers {
-        heard: seen.heard,
-        expected: Some(seen.expected),
-        seconds: Some(seen.took.as_secs_f64()),
-        closed_ns: Some(seen.closed.wall_ns()),
-    };
-    prometheus::of_epoch(page, epoch);
+    prometheus::of_epoch(page, Some(&seen.epoch));
     let counts = seen.counts;
     for (name, help, count) in [
         ("metawatch_groups", "Meta groups, including those without their own series.", counts.groups),
@@ -136,25 +129,24 @@ fn system(page: &mut Exposition, seen: &Seen) {
     family.sample(&[("kind", "groups")], seen.groups_left_out);
     family.sample(&[("kind", "peers")], seen.peers_left_out);
     let mut family = page.gauge("metawatch_incidents", "Open incidents.");
-    for (check, severity, state, count) in &seen.incidents {
+    for ((check, severity, state), count) in &seen.incidents {
         let labels = [("check", *check), ("severity", severity.as_str()), ("state", state.as_str())];
         family.sample(&labels, count);
     }
 }
 
 fn groups(page: &mut Exposition, seen: &Seen) {
-    let groups: Vec<&GroupNumbers> = seen.groups.iter().map(|group| &group.numbers).collect();
-    prometheus::of_groups(page, &groups);
+    prometheus::of_groups(page, &seen.groups);
     let help = "The worst status of the group and its peers: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.";
     let mut family = page.gauge("metawatch_meta_status", help);
     for group in &seen.groups {
-        family.sample(&group.numbers.labels(), group.status.code());
+        family.sample(&group.labels(), group.status.code());
     }
     let help = "Leader changes seen by polls.";
     let mut family = page.counter("metawatch_meta_leader_changes_total", help);
-    for group in &seen.groups {
-        family.sample(&group.numbers.labels(), group.leader_changes);
+    for (group, changes) in seen.groups.iter().zip(&seen.leader_changes) {
+        family.sample(&group.labels(), changes);
     }
-    prometheus::of_checks(page, &groups);
+    prometheus::of_checks(page, &seen.groups);
     prometheus::of_peers(page, &seen.peers);
 }

@@ -14,7 +14,7 @@ use crate::base::stamp::Stamp;
 use crate::decide::alert::Alert;
 use crate::decide::check::{self, CHECKS, Subject, Verdict};
 use crate::message::{Monitor, Severity, State};
-use crate::observe::view::ClusterView;
+use crate::observe::view::{ClusterView, EpochFacts};
 use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, Status};
 use crate::present::report::numbers::{GroupNumbers, PeerNumbers};
@@ -63,18 +63,13 @@ pub(crate) struct Seen {
     pub(crate) status: Status,
     /// The total counts, including groups and peers without their own series.
     pub(crate) counts: Counts,
-    /// How many servers responded in the epoch.
-    pub(crate) heard: u64,
-    /// How many servers should have responded.
-    pub(crate) expected: u64,
-    /// The duration of the epoch.
-    pub(crate) took: Duration,
-    /// When the epoch ended.
-    pub(crate) closed: Stamp,
+    pub(crate) epoch: EpochFacts,
     /// The number of open incidents by check, severity and state. All possible combinations are included.
-    pub(crate) incidents: Vec<(&'static str, Severity, State, u64)>,
+    pub(crate) incidents: BTreeMap<(&'static str, Severity, State), u64>,
     /// The groups, ordered by name.
-    pub(crate) groups: Vec<GroupSeries>,
+    pub(crate) groups: Vec<GroupNumbers>,
+    /// How often the leader of each of the `groups` has changed.
+    pub(crate) leader_changes: Vec<u64>,
     /// The peers, ordered by group and id.
     pub(crate) peers: Vec<PeerNumbers>,
     /// The number of groups omitted because of [`GROUPS_MAX`].
@@ -82,17 +77,6 @@ pub(crate) struct Seen {
     /// The number of peers without their own series, because of [`PEERS_MAX`] or because their group was
     /// omitted.
     pub(crate) peers_left_out: u64,
-}
-
-/// The metric values of a meta group.
-#[derive(Clone, Debug)]
-pub(crate) struct GroupSeries {
-    /// The statistics that also appear in events and reports.
-    pub(crate) numbers: GroupNumbers,
-    /// The worst status of the group and its peers.
-    pub(crate) status: Status,
-    /// How often the group's leader has changed.
-    pub(crate) leader_changes: u64,
 }
 
 impl Seen {
@@ -110,31 +94,27 @@ impl Seen {
         let mut peers: Vec<PeerNumbers> = peers.take(PEERS_MAX).collect();
         peers.sort_by(|one, other| (&one.group, &one.id).cmp(&(&other.group, &other.id)));
         shown.sort_by_key(|group| &group.view.key);
-        let groups = shown.iter().map(|group| GroupSeries {
-            numbers: GroupNumbers::new(group, assessment, &step.checks),
-            status: group.status,
-            leader_changes: leaders.of(&group.view.key),
-        });
         let all_peers =
             check::peers_of(&step.findings).filter(|finding| finding.verdict != Verdict::Gone).count();
         Self {
             status: assessment.status,
             counts: assessment.counts(),
-            heard: view.epoch.heard as u64,
-            expected: view.epoch.expected as u64,
-            took: view.epoch.closed.since(view.epoch.opened),
-            closed: view.epoch.closed,
+            epoch: view.epoch.clone(),
             incidents: incidents(&assessment.incidents),
-            groups_left_out: (view.groups.len() - groups.len()) as u64,
+            groups_left_out: (view.groups.len() - shown.len()) as u64,
             peers_left_out: all_peers.saturating_sub(peers.len()) as u64,
-            groups: groups.collect(),
+            groups: shown.iter().map(|group| GroupNumbers::new(group, assessment, &step.checks)).collect(),
+            leader_changes: shown
+                .iter()
+                .map(|group| leaders.0.get(&group.view.key).copied().unwrap_or(0))
+                .collect(),
             peers,
         }
     }
 }
 
-fn incidents(open: &[&Alert]) -> Vec<(&'static str, Severity, State, u64)> {
-    let mut counts: BTreeMap<(&'static str, Severity, State), u64> = BTreeMap::new();
+fn incidents(open: &[&Alert]) -> BTreeMap<(&'static str, Severity, State), u64> {
+    let mut counts = BTreeMap::new();
     for check in CHECKS {
         counts.insert((check.code, check.severity, State::Firing), 0);
         if check.about == Subject::Condition {
@@ -152,14 +132,12 @@ fn incidents(open: &[&Alert]) -> Vec<(&'static str, Severity, State, u64)> {
     for alert in open {
         *counts.entry((alert.identity.check, alert.severity(), alert.state)).or_default() += 1;
     }
-    counts.into_iter().map(|((check, severity, state), count)| (check, severity, state, count)).collect()
+    counts
 }
 
 /// Counts how often the leader of each group has changed. A time without a leader does not count as a change.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LeaderChanges {
-    counts: BTreeMap<Name, u64>,
-}
+pub(crate) struct LeaderChanges(BTreeMap<Name, u64>);
 
 impl LeaderChanges {
     /// Counts the leader changes in an epoch, and forgets groups that have disappeared.
@@ -167,14 +145,10 @@ impl LeaderChanges {
         if !view.epoch.informative {
             return;
         }
-        self.counts.retain(|key, _| view.group(key).is_some());
+        self.0.retain(|key, _| view.group(key).is_some());
         for group in view.groups.iter().filter(|group| !group.leader_changes.is_empty()) {
             let new = group.leader_changes.iter().filter(|change| change.at == view.epoch.closed);
-            *self.counts.entry(group.key.clone()).or_default() += new.count() as u64;
+            *self.0.entry(group.key.clone()).or_default() += new.count() as u64;
         }
-    }
-
-    fn of(&self, group: &Name) -> u64 {
-        self.counts.get(group).copied().unwrap_or(0)
     }
 }
