@@ -4,6 +4,7 @@
 //! terminal view, and reloads itself.
 
 use crate::base::rejection::Rejection;
+use crate::present::report::json;
 use crate::present::report::words::{CAUSE_LABELS, EVIDENCE_LABELS, VERDICT_LABELS, WITHOUT_LEADER};
 use crate::present::screen::{Size, Viewer};
 use crate::present::status::SystemStatus;
@@ -92,16 +93,7 @@ fn escape_html(text: &str) -> String {
 
 /// Escapes JSON for use in a script, so that nothing in it ends the script or starts a comment.
 fn escape_for_script(json: &str) -> String {
-    let mut text = String::with_capacity(json.len());
-    for character in json.chars() {
-        match character {
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
-                text.push_str(&format!("\\u{:04x}", u32::from(character)));
-            }
-            other => text.push(other),
-        }
-    }
-    text
+    json::escape(json, |character| matches!(character, '<' | '>' | '&' | '\u{2028}' | '\u{2029}'))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use crate::base::name::{ShortNames, printable};
 use crate::decide::check::Verdict;
 use crate::present::report::words::{
-    EVIDENCE_LABELS, VERDICT_LABELS, WITHOUT_LEADER, cause_label, display_text,
+    EVIDENCE_LABELS, VERDICT_LABELS, WITHOUT_LEADER, cause_label, display_text, shown_or,
 };
 use crate::present::status::PeerStatus;
 use crate::present::text::line::{Line, Span, hard_wrapped};
@@ -42,17 +42,13 @@ const COLUMNS: [Column; 7] = [
         head: "CLUSTER",
         drop_order: 3,
         kind: ColumnKind::Plain,
-        cell: |peer| or_dash(peer.cluster.as_ref()),
+        cell: |peer| shown_or(peer.cluster.as_ref(), "–"),
     },
     Column { head: "STATE", drop_order: 1, kind: ColumnKind::Plain, cell: |peer| peer.state.clone() },
     Column { head: "LAST SEEN", drop_order: 2, kind: ColumnKind::Plain, cell: |peer| peer.contact.clone() },
-    Column { head: "LAG", drop_order: 4, kind: ColumnKind::Plain, cell: |peer| or_dash(peer.lag) },
+    Column { head: "LAG", drop_order: 4, kind: ColumnKind::Plain, cell: |peer| shown_or(peer.lag, "–") },
     Column { head: "STATUS", drop_order: 0, kind: ColumnKind::Coloured, cell: verdict },
 ];
-
-fn or_dash(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "–".to_owned(), |value| value.to_string())
-}
 
 fn verdict(peer: &PeerStatus) -> String {
     if peer.verdict == Verdict::Unknown && peer.state == WITHOUT_LEADER.0 {

@@ -4,12 +4,13 @@ use serde::Serialize;
 
 use super::assessment::{Assessment, GroupAssessment, Status};
 use super::peers;
-use super::report::words::{no_answer, tolerance};
+use super::report::words::{clusters, no_answer, shown_or, tolerance};
 use super::report::{CheckReport, FindingReport, lines};
 use super::status::{PeerStatus, group_status};
+use super::text::line::{Line, aligned};
 use super::text::names;
-use super::text::style::{Cell, Style, Tone, ago, columns, folded};
-use crate::base::name::{ShortNames, join_some, printable, thousands};
+use super::text::style::{Style, Tone, ago, folded};
+use crate::base::name::{Name, ShortNames, join_some, printable, thousands};
 use crate::decide::asset_text::counted;
 use crate::decide::check::Finding;
 use crate::observe::view::{ClusterView, GroupView, Part};
@@ -154,7 +155,7 @@ fn overview(
         ),
     );
     let heads = ["GROUP", "LEADER", "PEERS", "ONLINE", "CAN LOSE", "REPLIES", "STATUS"];
-    let mut rows = vec![heads.map(|head| Cell::toned(Tone::Faint, head)).to_vec()];
+    let mut rows = vec![heads.map(|head| Line::toned(Tone::Faint, head))];
     for group in groups {
         let (view, impact) = (group.view, group.impact());
         let unhealthy = || group.assessed_findings().filter(|assessed| assessed.status != Status::Ok);
@@ -165,27 +166,20 @@ fn overview(
             worst.map(|finding| finding.peer.map_or(finding.check.to_owned(), |id| view.label_of(id))),
         );
         let names = if names.is_empty() { names } else { format!(": {}", short.apply(&names)) };
-        let leader = view
-            .authority
-            .as_ref()
-            .map_or_else(|| "–".to_owned(), |leader| short.apply(&leader.name.to_string()));
-        let numbers = [
-            or_unknown(view.size),
-            or_unknown(impact.online),
-            or_unknown(impact.failures_left),
-            view.answering.to_string(),
-        ];
-        let cells = [view.key.to_string(), leader].into_iter().chain(numbers).map(Cell::plain);
-        rows.push(
-            cells.chain([Cell::toned(group.status, format!("{}{names}", group.status.as_str()))]).collect(),
-        );
+        let leader =
+            shown_or(view.authority.as_ref().map(|leader| short.apply(&leader.name.to_string())), "–");
+        rows.push([
+            Line::plain(view.key.as_str()),
+            Line::plain(&leader),
+            Line::plain(&shown_or(view.size, "?")),
+            Line::plain(&shown_or(impact.online, "?")),
+            Line::plain(&shown_or(impact.failures_left, "?")),
+            Line::plain(&view.answering.to_string()),
+            Line::toned(group.status, &format!("{}{names}", group.status.as_str())),
+        ]);
     }
     let hint = "--group NAME shows one group in full, --problems only groups with problems";
-    format!("{head}\n{}{hint}\n\n", columns(&rows, "  ", style))
-}
-
-fn or_unknown(number: Option<impl ToString>) -> String {
-    number.map_or_else(|| "?".to_owned(), |number| number.to_string())
+    format!("{head}\n{}{hint}\n\n", aligned(&rows, style))
 }
 
 fn heading(group: &GroupView) -> String {
@@ -196,12 +190,7 @@ fn heading(group: &GroupView) -> String {
     } else {
         format!("meta group {}, domain {}", group.key, group.domain)
     };
-    let clusters: Vec<String> = group.clusters.iter().map(ToString::to_string).collect();
-    let clusters = match clusters.as_slice() {
-        [] => String::new(),
-        [one] => format!(", cluster {one}"),
-        several => format!(", clusters {}", several.join(" ")),
-    };
+    let clusters = clusters(&group.clusters.iter().map(ToString::to_string).collect::<Vec<_>>());
     let leader = match (&group.authority, group.claimants.as_slice()) {
         (Some(authority), _) => format!(", leader {}", authority.name),
         (None, []) => format!(", {}", event::without_a_list(group)),
@@ -221,7 +210,7 @@ fn numbers(group: &GroupAssessment<'_>, report: &CheckReport) -> String {
         _ => "",
     };
     let rescue = if group.rescue { ", quorum lowered by an operator (rescue)" } else { "" };
-    let [size, quorum] = [group.size, group.quorum].map(or_unknown);
+    let [size, quorum] = [group.size, group.quorum].map(|number| shown_or(number, "?"));
     let mut counts = Vec::new();
     counts.extend(impact.online.map(|online| format!("{online} of {size} online")));
     if all_polled && impact.online != Some(group.answering) {
@@ -240,21 +229,16 @@ fn outsiders(view: &ClusterView, style: Style) -> String {
         return String::new();
     }
     let heads = ["SERVER", "CLUSTER", "DOMAIN", "VERSION", "JETSTREAM"];
-    let mut rows: Vec<Vec<Cell>> = vec![heads.map(|head| Cell::toned(Tone::Faint, head)).to_vec()];
-    let or_dash = |text: String| Cell::plain(if text.is_empty() { "–".to_owned() } else { text });
+    let mut rows = vec![heads.map(|head| Line::toned(Tone::Faint, head))];
+    let or_dash = |name: &Name| Line::plain(if name.is_empty() { "–" } else { name.as_str() });
     rows.extend(others.iter().take(LISTED_MAX).map(|server| {
-        vec![
-            Cell::plain(server.name.to_string()),
-            or_dash(server.cluster.to_string()),
-            or_dash(server.domain.to_string()),
-            or_dash(server.version.to_string()),
-            Cell::plain(part(server.part)),
-        ]
+        let [cluster, domain, version] = [&server.cluster, &server.domain, &server.version].map(or_dash);
+        [Line::plain(server.name.as_str()), cluster, domain, version, Line::plain(part(server.part))]
     }));
     let head = style.paint(Tone::Strong, "servers that are not in a meta group");
     let more = others.len().saturating_sub(LISTED_MAX);
     let more = if more > 0 { format!("  and {more} more\n") } else { String::new() };
-    format!("{head}\n{}{more}\n", columns(&rows, "  ", style))
+    format!("{head}\n{}{more}\n", aligned(&rows, style))
 }
 
 /// Describes the epoch: how many servers responded, and any missing, unreadable or inconsistent replies.

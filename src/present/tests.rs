@@ -62,7 +62,7 @@ fn every_output_format_shows_unavailable_streams() {
     let report = Report { check: &CheckReport::full(&assessment, 1), assets };
     for page in [
         nagios::render(report),
-        text::render(report, plain),
+        text::render(report, plain, &Default::default()),
         table::render(&assessment, &table::problems(&assessment), Shown::All, plain, None),
     ] {
         let lines: Vec<&str> = page.lines().collect();

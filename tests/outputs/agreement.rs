@@ -106,7 +106,10 @@ fn compare(place: &str, step: &Step, alerts: &AlertTable) -> CheckReport {
 
     let assessment = Assessment::new(step, alerts);
     let problems = CheckReport::brief(&assessment, 1);
-    for page in [nagios::render(without_assets(&problems)), text::render(without_assets(&problems), plain)] {
+    for page in [
+        nagios::render(without_assets(&problems)),
+        text::render(without_assets(&problems), plain, &Default::default()),
+    ] {
         assert!(page.starts_with(word) && page.contains(&report.summary), "{place}: {page}");
         assert!(status.incidents.iter().all(|incident| page.contains(&incident.summary)), "{place}: {page}");
     }

@@ -11,32 +11,31 @@ use crate::base::name::printable;
 /// If `value` cannot be represented as JSON. All values of this crate can.
 pub(crate) fn document<T: Serialize>(value: &T, indented: bool) -> Result<String, serde_json::Error> {
     let text = if indented { serde_json::to_string_pretty(value) } else { serde_json::to_string(value) };
-    let mut text = escape_hidden(&text?);
-    text.push('\n');
-    Ok(text)
+    Ok(escape_hidden(text?) + "\n")
 }
 
 /// Escapes all characters that could affect a terminal. JSON itself escapes only the control characters below
 /// U+0020. Hidden characters occur only in strings, where an escape is always valid.
-fn escape_hidden(json: &str) -> String {
+fn escape_hidden(json: String) -> String {
     if json.is_ascii() && !json.contains('\u{7f}') {
-        return json.to_owned();
+        return json;
     }
-    let mut shown = String::with_capacity(json.len() + 16);
+    escape(&json, |character| {
+        character != '\n' && printable(character.encode_utf8(&mut [0; 4])) != *character.to_string()
+    })
+}
+
+/// Writes the characters of a JSON text for which `is_unsafe` holds as `\u` escapes.
+pub(crate) fn escape(json: &str, is_unsafe: impl Fn(char) -> bool) -> String {
+    let mut text = String::with_capacity(json.len());
     for character in json.chars() {
-        let mut buffer = [0; 4];
-        let hidden =
-            character != '\n' && printable(character.encode_utf8(&mut buffer)) != *character.to_string();
-        if hidden {
-            let mut units = [0; 2];
-            for unit in character.encode_utf16(&mut units) {
-                shown.push_str(&format!("\\u{unit:04x}"));
-            }
+        if is_unsafe(character) {
+            text.extend(character.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
         } else {
-            shown.push(character);
+            text.push(character);
         }
     }
-    shown
+    text
 }
 
 #[cfg(test)]

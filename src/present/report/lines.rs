@@ -11,7 +11,7 @@ use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::message::incidents::OtherSender;
 use crate::message::{ActiveAlert, Event, Heartbeat, State, Status};
-use crate::present::text::line::{Line, Span};
+use crate::present::text::line::Line;
 use crate::publish::event::Outgoing;
 
 /// An event as printed by `replay` and `listen`.
@@ -108,11 +108,7 @@ pub(crate) fn missed_as_json(
 
 /// Renders a screen line as text, with its colours and a trailing newline.
 pub(crate) fn of_screen(line: &Line, style: Style) -> String {
-    let paint =
-        |span: &Span| span.tone.map_or_else(|| span.text.clone(), |tone| style.paint(tone, &span.text));
-    let mut text: String = line.spans.iter().map(paint).collect();
-    text.push('\n');
-    text
+    line.painted(style) + "\n"
 }
 
 /// Returns ` (system …)`, or nothing if the system is not known.

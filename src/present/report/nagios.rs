@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::words::shown_or;
 use super::{CheckReport, FINDINGS_MAX, GroupNumbers, Report};
 use crate::base::name::{printable, shortened};
 use crate::publish::event::GROUPS_NAMED_MAX;
@@ -94,7 +95,7 @@ fn combined(groups: &[GroupNumbers]) -> Vec<String> {
     let sum = |of: fn(&GroupNumbers) -> Option<u64>| groups.iter().map(of).sum::<Option<u64>>();
     let peers = sum(|group| group.numbers.size);
     // Nagios allows `U` only for the value, so an unknown maximum is left empty.
-    let most = peers.map_or_else(String::new, |peers| peers.to_string());
+    let most = shown_or(peers, "");
     vec![
         format!("peers={}", value_or_unknown(peers)),
         format!("online={};;;0;{most}", value_or_unknown(sum(|group| group.numbers.online))),
@@ -112,7 +113,7 @@ fn combined(groups: &[GroupNumbers]) -> Vec<String> {
 
 /// In performance data, `U` is an unknown value.
 fn value_or_unknown(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "U".to_owned(), |value| value.to_string())
+    shown_or(value, "U")
 }
 
 /// Replaces characters that aren't allowed in a performance data label, such as spaces, quotes and `=`.

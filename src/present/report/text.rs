@@ -8,13 +8,9 @@ use crate::message::Advice;
 use crate::present::text::names::in_explanation;
 use crate::publish::event::runbook_command;
 
-pub(crate) fn render(report: Report<'_>, style: Style) -> String {
-    render_with_names(report, style, &ShortNames::default())
-}
-
 /// Renders the `check` report with shortened peer names. Suggested commands keep the full names, so that they
 /// still work.
-pub(crate) fn render_with_names(
+pub(crate) fn render(
     Report { check: report, assets }: Report<'_>,
     style: Style,
     names: &ShortNames,
@@ -54,19 +50,11 @@ pub(crate) fn render_with_names(
     if remarks > 0 || !unknown.is_empty() {
         text.push('\n');
     }
-    for warning in &report.warnings {
-        text.push_str(&format!("{}  {}\n", style.paint(Tone::Bad, "warning"), printable(warning)));
-    }
-    for note in &report.notes {
-        text.push_str(&format!("{}  {}\n", style.paint(Tone::Strong, "note"), printable(&names.apply(note))));
-    }
-    for reason in unknown {
-        text.push_str(&format!(
-            "{}  {}\n",
-            style.paint(Tone::Unknown, "unknown"),
-            printable(&names.apply(reason))
-        ));
-    }
+    let mut remark =
+        |tone, label, says: &str| text += &format!("{}  {}\n", style.paint(tone, label), printable(says));
+    report.warnings.iter().for_each(|warning| remark(Tone::Bad, "warning", warning));
+    report.notes.iter().for_each(|note| remark(Tone::Strong, "note", &names.apply(note)));
+    unknown.iter().for_each(|reason| remark(Tone::Unknown, "unknown", &names.apply(reason)));
     if let Some(epoch) = report.epoch.as_ref().filter(|_| !is_one_lost_quorum && report.counts_all_servers())
     {
         let line = format!("{} of {} servers responded", epoch.heard, epoch.expected);

@@ -77,6 +77,19 @@ pub(crate) fn display_text<'a>(table: &[(impl ToString, &'a str)], word: &'a str
     table.iter().find(|(known, _)| known.to_string() == word).map_or(word, |(_, text)| text)
 }
 
+pub(crate) fn shown_or(value: Option<impl ToString>, unknown: &str) -> String {
+    value.map_or_else(|| unknown.to_owned(), |value| value.to_string())
+}
+
+/// Returns the part of a group's heading that names its clusters, such as `, cluster east`.
+pub(crate) fn clusters(names: &[String]) -> String {
+    match names {
+        [] => String::new(),
+        [one] => format!(", cluster {one}"),
+        several => format!(", clusters {}", several.join(" ")),
+    }
+}
+
 /// Lists the servers that did not respond, such as `no response from s1, s2 and 8 more`.
 pub(crate) fn no_answer(named: &[String], expected: u64, heard: u64) -> String {
     let more = expected.saturating_sub(heard).saturating_sub(named.len() as u64);

@@ -9,10 +9,11 @@ use crate::base::code::META_107;
 use crate::base::name::{ShortNames, printable};
 use crate::base::rejection::Rejection;
 use crate::present::assessment::Status;
-use crate::present::report::words::{no_answer, tolerance};
+use crate::present::peers;
+use crate::present::report::words::{clusters, no_answer, shown_or, tolerance};
 use crate::present::status::{GroupStatus, PeerStatus, RecentEvent, SystemStatus};
 use crate::present::text::line::{Line, hard_wrapped};
-use crate::present::text::style::{Tone, ago};
+use crate::present::text::style::{Tone, ago, width};
 
 /// The maximum number of recent events on the screen.
 const EVENTS_MAX: usize = 12;
@@ -105,8 +106,7 @@ fn group_lines(
     names: &ShortNames,
     lines: &mut Vec<Line>,
 ) {
-    let mut head = Line::default();
-    head.push(Some(Tone::from(group.status)), group.status.as_str());
+    let mut head = Line::toned(group.status, group.status.as_str());
     head.push(Some(Tone::Strong), &format!("  meta group {}", group.group));
     let leader = match (&group.leader, &group.leaderless) {
         (Some(leader), _) => format!(", leader {leader}"),
@@ -114,20 +114,14 @@ fn group_lines(
         (None, None) => String::new(),
     };
     head.push(None, &names.apply(&leader));
-    let clusters = match group.clusters.as_slice() {
-        [] => String::new(),
-        [one] => format!(", cluster {one}"),
-        several => format!(", clusters {}", several.join(" ")),
-    };
-    head.push(Some(Tone::Faint), &clusters);
+    head.push(Some(Tone::Faint), &clusters(&group.clusters));
     lines.push(head);
     lines.push(numbers(group, status));
-    let peers =
-        crate::present::peers::with_fitted_names(&peers(group, controls), &group.peers, names, Some(columns));
+    let peers = peers::with_fitted_names(&peers(group, controls), &group.peers, names, Some(columns));
     // When too few peers respond for a quorum, omit the evidence line below each silent peer, because the
     // incident about the lost quorum already explains the outage.
     let with_evidence = controls.details || group.quorum.is_none_or(|quorum| group.answering >= quorum);
-    lines.extend(crate::present::peers::table(&peers, Some(columns), with_evidence));
+    lines.extend(peers::table(&peers, Some(columns), with_evidence));
     let hidden = group.peers.len() - peers.len();
     let more = group.more_peers + hidden as u64;
     if more > 0 {
@@ -139,9 +133,8 @@ fn group_lines(
 /// Returns a line such as `2 of 3 online, quorum 2, cannot tolerate a failure`. Without a leader the online
 /// count is unknown, so the line counts the responding peers instead.
 fn numbers(group: &GroupStatus, status: &SystemStatus) -> Line {
-    let or_unknown = |number: Option<u64>| number.map_or_else(|| "?".to_owned(), |number| number.to_string());
     let (count, what) = group.online.map_or((group.answering, "responding"), |online| (online, "online"));
-    let (size, quorum) = (or_unknown(group.size), or_unknown(group.quorum));
+    let (size, quorum) = (shown_or(group.size, "?"), shown_or(group.quorum, "?"));
     let mut line = Line::plain(&format!("  {count} of {size} {what}, quorum {quorum}"));
     let may_be_too_high = count > group.answering
         || status
@@ -186,9 +179,8 @@ fn events(status: &SystemStatus, details: bool, columns: usize, names: &ShortNam
 
 /// Returns a line such as `  20:43:42 CRITICAL s3 is offline …`. The time is in UTC.
 fn event_line(event: &RecentEvent, names: &ShortNames) -> Line {
-    let mut line = Line::default();
     let time = event.at.get(11..19).unwrap_or(&event.at);
-    line.push(Some(Tone::Faint), &format!("  {time} "));
+    let mut line = Line::toned(Tone::Faint, &format!("  {time} "));
     let status = Status::of_event(event.reason, event.state, event.severity);
     line.push(Some(Tone::from(status)), &format!("{:<8} ", status.as_str()));
     line.push(None, &names.apply(&event.summary));
@@ -226,8 +218,7 @@ pub(super) fn help(columns: usize) -> Vec<Line> {
     ];
     let mut lines = vec![Line::toned(Tone::Strong, "KEYS")];
     for (key, action) in keys {
-        let mut line = Line::default();
-        line.push(Some(Tone::Strong), &format!("  {key:<15} "));
+        let mut line = Line::toned(Tone::Strong, &format!("  {key:<15} "));
         line.push(None, action);
         lines.push(line.cut(columns));
     }
@@ -246,10 +237,8 @@ pub(super) fn footer(controls: &Controls, (from, to, of): (usize, usize, usize),
     let long = format!("q quit  {pause}  s sort: {}  {only}  ↑↓ scroll  ? help", controls.sort.as_str());
     let short = format!("q quit  {pause}  ? help");
     let room = columns.saturating_sub(place.len());
-    let fits = |text: &&String| crate::present::text::style::width(text) <= room;
+    let fits = |text: &&String| width(text) <= room;
     let keys = [&long, &short].into_iter().find(fits).cloned().unwrap_or_else(|| "q  ?".to_owned());
-    let mut line = Line::default();
-    let blank = room.saturating_sub(crate::present::text::style::width(&keys));
-    line.push(Some(Tone::Faint), &format!("{keys}{:blank$}{place}", ""));
-    line.cut(columns)
+    let blank = room.saturating_sub(width(&keys));
+    Line::toned(Tone::Faint, &format!("{keys}{:blank$}{place}", "")).cut(columns)
 }

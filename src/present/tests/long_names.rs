@@ -27,7 +27,7 @@ fn outputs([leader, follower, crashed]: [&str; 3], columns: usize) -> [String; 3
     let screen = viewer.draw(Size { columns, rows: 60 }, view.epoch.closed.wall_ns());
     let check = Report { check: &report, assets: AssetOverview::NONE };
     [
-        text::render_with_names(check, style, &names::of_view(view, Some(columns))),
+        text::render(check, style, &names::of_view(view, Some(columns))),
         table::render(&assessment, &report, Shown::All, style, Some(columns)),
         screen.iter().map(|line| line.text() + "\n").collect(),
     ]

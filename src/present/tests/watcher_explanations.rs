@@ -235,7 +235,10 @@ fn lost_quorum_reported_within_two_polls() {
     }
     let (assessment, style) = (command.assessment(), Style::new(false));
     let check = CheckReport::brief(&assessment, 2);
-    let text = folded(&text::render(Report { check: &check, assets: AssetOverview::NONE }, style), 80);
+    let text = folded(
+        &text::render(Report { check: &check, assets: AssetOverview::NONE }, style, &Default::default()),
+        80,
+    );
     assert!(text.starts_with("CRITICAL  meta group default has lost its quorum"), "{text}");
     assert!(text.lines().count() <= 21 && text.matches("\nMETA_").count() == 1, "{text}");
     assert!(text.contains("s2 is offline (crashed)") && !text.contains("more problem"), "{text}");
@@ -355,7 +358,11 @@ fn server_reply_overrides_cause_in_watcher_alert() {
 fn unreachable_leader_gives_each_reason_once() {
     let system = System::after(&[(20, "s1 silent")]);
     let report = table::problems(&system.watcher.assessment());
-    let output = text::render(Report { check: &report, assets: AssetOverview::NONE }, Style::new(false));
+    let output = text::render(
+        Report { check: &report, assets: AssetOverview::NONE },
+        Style::new(false),
+        &Default::default(),
+    );
     let (_, finding) = output.split_once("\nMETA_006").expect(&output);
     assert_eq!(finding.matches("still report s1 as leader").count(), 1, "{output}");
 }

@@ -1,6 +1,6 @@
 //! A line of the screen, made of coloured spans of text.
 
-use super::style::{Tone, width, wrapped};
+use super::style::{Style, Tone, width, wrapped};
 use crate::base::name::printable;
 
 /// A part of a line that has a single colour.
@@ -49,6 +49,13 @@ impl Line {
     /// Returns the text without colours.
     pub(crate) fn text(&self) -> String {
         self.spans.iter().map(|span| span.text.as_str()).collect()
+    }
+
+    /// Returns the text with its colours.
+    pub(crate) fn painted(&self, style: Style) -> String {
+        let paint =
+            |span: &Span| span.tone.map_or_else(|| span.text.clone(), |tone| style.paint(tone, &span.text));
+        self.spans.iter().map(paint).collect()
     }
 
     /// Cuts the line to at most this many columns. If something is cut, the line ends with `…`.
@@ -112,14 +119,40 @@ pub(crate) fn hard_wrapped(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
+/// Formats a table as indented, aligned lines. No row may end with an empty cell.
+pub(crate) fn aligned<const N: usize>(rows: &[[Line; N]], style: Style) -> String {
+    let widths: [usize; N] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].width()).max().unwrap_or(0));
+    let mut text = String::new();
+    for row in rows {
+        let mut padding = 0;
+        for (cell, wide) in row.iter().zip(widths) {
+            text += &format!("{:padding$}  {}", "", cell.painted(style));
+            padding = wide - cell.width();
+        }
+        text.push('\n');
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
-    use super::hard_wrapped;
+    use super::*;
 
     #[test]
     fn long_word_breaks_after_comma() {
         assert_eq!(hard_wrapped("s1:4222,s2:4222,s3:4222", 20), ["s1:4222,s2:4222,", "s3:4222"]);
         assert_eq!(hard_wrapped("a,bcdefgh", 3), ["a,", "bcd", "efg", "h"]);
         assert_eq!(hard_wrapped(",ab日", 3), [",", "ab", "日"]);
+    }
+
+    #[test]
+    fn columns_align_with_wide_characters() {
+        let rows = [["s1", "x"], ["größe", "x"], ["服务器", "x"], ["e\u{301}", "x"]];
+        let rows = rows.map(|row| row.map(Line::plain));
+        let text = aligned(&rows, Style::new(false));
+        let starts: Vec<usize> =
+            text.lines().map(|line| width(line.strip_suffix('x').unwrap_or_default())).collect();
+        assert_eq!(starts, [10, 10, 10, 10], "{text}");
     }
 }

@@ -178,51 +178,6 @@ pub(crate) fn ago(duration: Duration) -> String {
     }
 }
 
-/// A cell of a table: its text and its colour.
-#[derive(Clone, Debug)]
-pub(crate) struct Cell {
-    text: String,
-    tone: Option<Tone>,
-}
-
-impl Cell {
-    /// Creates a cell without a colour.
-    pub(crate) fn plain(text: impl Into<String>) -> Self {
-        Self { text: text.into(), tone: None }
-    }
-
-    /// Creates a cell with a colour.
-    pub(crate) fn toned(tone: impl Into<Tone>, text: impl Into<String>) -> Self {
-        Self { text: text.into(), tone: Some(tone.into()) }
-    }
-}
-
-/// Formats rows of cells as aligned lines, each starting with `indent`.
-pub(crate) fn columns(rows: &[Vec<Cell>], indent: &str, style: Style) -> String {
-    let count = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..count)
-        .map(|column| {
-            rows.iter().filter_map(|row| row.get(column)).map(|cell| width(&cell.text)).max().unwrap_or(0)
-        })
-        .collect();
-    let mut lines = String::new();
-    for row in rows {
-        lines.push_str(indent);
-        let last = row.iter().rposition(|cell| !cell.text.is_empty()).unwrap_or(0);
-        for (column, cell) in row.iter().enumerate().take(last + 1) {
-            match cell.tone {
-                Some(tone) => lines.push_str(&style.paint(tone, &cell.text)),
-                None => lines.push_str(&cell.text),
-            }
-            if column < last {
-                lines.push_str(&" ".repeat(widths[column] - width(&cell.text) + 2));
-            }
-        }
-        lines.push('\n');
-    }
-    lines
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -260,15 +215,5 @@ mod tests {
         let painted = format!("{}  {}\n", Style::new(true).paint(Tone::Bad, "CRITICAL"), "s1 is offline");
         assert_eq!(super::folded(&painted, 20).lines().nth(1), Some("          offline"));
         assert_eq!(super::folded(&report, 80), report);
-    }
-
-    #[test]
-    fn columns_align_with_wide_characters() {
-        let rows = [["s1", "x"], ["größe", "x"], ["服务器", "x"], ["e\u{301}", "x"]];
-        let rows = rows.map(|row| row.map(Cell::plain).to_vec());
-        let text = columns(&rows, "", Style::new(false));
-        let starts: Vec<usize> =
-            text.lines().map(|line| width(line.strip_suffix('x').unwrap_or_default())).collect();
-        assert_eq!(starts, [8, 8, 8, 8], "{text}");
     }
 }

@@ -91,9 +91,9 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
         CheckFormat::Json => json::document(&result, out.is_terminal())?,
         CheckFormat::Prometheus => prometheus::render(result),
         CheckFormat::Text if out.is_terminal() && args.outfile.is_none() => {
-            folded(&text::render_with_names(result, style, &names), out.columns())
+            folded(&text::render(result, style, &names), out.columns())
         }
-        CheckFormat::Text => text::render(result, style),
+        CheckFormat::Text => text::render(result, style, &ShortNames::default()),
     };
     match &args.outfile {
         Some(path) => report::write_file(path, &text)?,

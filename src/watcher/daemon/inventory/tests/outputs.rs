@@ -68,7 +68,7 @@ fn assert_outputs(process: &Pipeline, step: &Step, wanted: Status, checks: &BTre
     screen.take(status.clone().into());
     for page in [
         nagios::render(brief),
-        text::render(brief, plain),
+        text::render(brief, plain, &Default::default()),
         table::render(&assessment, &view, Shown::All, plain, None),
         screen.draw(Size { columns: 80, rows: 60 }, since.wall_ns()).iter().map(|line| line.text()).collect(),
     ] {
