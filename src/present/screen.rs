@@ -8,6 +8,7 @@ mod incidents;
 mod keys;
 mod layout;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,11 +19,10 @@ use crate::present::assessment::Status;
 use crate::present::status::SystemStatus;
 use crate::present::text::style::{Tone, ago};
 
-use super::text::line::Line;
-use super::text::line::hard_wrapped;
+use super::text::line::{Line, hard_wrapped};
 #[cfg(test)]
 pub(crate) use keys::Sort;
-pub(crate) use keys::{Controls, Key, Reaction};
+pub(crate) use keys::{Controls, Key};
 
 /// The smallest useful width of a terminal.
 const COLUMNS_MIN: usize = 20;
@@ -50,9 +50,9 @@ pub(crate) struct Viewer {
     /// The status that was shown when the screen was paused.
     frozen: Option<Arc<SystemStatus>>,
     /// The error that currently prevents polling, if any.
-    trouble: Option<String>,
+    pub(crate) trouble: Option<String>,
     rejection: Option<Rejection>,
-    controls: Controls,
+    pub(crate) controls: Controls,
 }
 
 impl Viewer {
@@ -66,11 +66,6 @@ impl Viewer {
         self.latest = Some(status);
     }
 
-    /// Sets the error that prevents polling, or clears it with `None`.
-    pub(crate) fn set_trouble(&mut self, trouble: Option<String>) {
-        self.trouble = trouble;
-    }
-
     /// Stores whether the servers reject our credentials. Ignored while the screen is paused, so that the
     /// display doesn't change.
     pub(crate) fn set_rejection(&mut self, rejection: Option<Rejection>) {
@@ -79,22 +74,16 @@ impl Viewer {
         }
     }
 
-    /// Handles a key press.
-    pub(crate) fn press(&mut self, key: Key, size: Size) -> Reaction {
+    /// Handles a key press, and breaks if the program should exit.
+    pub(crate) fn press(&mut self, key: Key, size: Size) -> ControlFlow<()> {
         let before = self.controls.paused;
         let room = body_rows(size, self.head(size, 0).len());
-        let extent = self.body(size).len();
+        let extent = self.body(size, 0).len();
         let reaction = self.controls.press(key, room, extent);
         if self.controls.paused != before {
             self.frozen = self.latest.clone().filter(|_| self.controls.paused);
         }
         reaction
-    }
-
-    /// Returns the user's settings.
-    #[cfg(test)]
-    pub(crate) fn controls(&self) -> &Controls {
-        &self.controls
     }
 
     fn shown(&self) -> Option<&SystemStatus> {
@@ -107,7 +96,7 @@ impl Viewer {
             return self.tiny(size);
         }
         let mut lines = self.head(size, now_ns);
-        let body = self.body_at(size, now_ns);
+        let body = self.body(size, now_ns);
         let room = body_rows(size, lines.len());
         let from = self.controls.scroll.min(body.len().saturating_sub(room));
         let (shown, total) = (body.len().min(from + room), body.len());
@@ -155,11 +144,7 @@ impl Viewer {
         lines
     }
 
-    fn body(&self, size: Size) -> Vec<Line> {
-        self.body_at(size, 0)
-    }
-
-    fn body_at(&self, size: Size, now_ns: i64) -> Vec<Line> {
+    fn body(&self, size: Size, now_ns: i64) -> Vec<Line> {
         if self.controls.help {
             return layout::help(size.columns);
         }
@@ -215,8 +200,7 @@ fn since(timestamp: &str, now_ns: i64) -> String {
 
 /// Returns one line for an epoch, for output without a terminal: `2026-11-22T20:43:42.300Z CRITICAL  …`.
 pub(crate) fn plain_line(status: &SystemStatus) -> Line {
-    let mut line = Line::default();
-    line.push(Some(Tone::Faint), &status.timestamp);
+    let mut line = Line::toned(Tone::Faint, &status.timestamp);
     line.push(None, " ");
     line.push(Some(Tone::from(status.status)), &format!("{:<8}", status.status.as_str()));
     line.push(None, " ");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::present::assessment::Status;
 use crate::present::report::selection::ChosenGroups;
-use crate::present::screen::{Key, Reaction, Size, Sort, Viewer, plain_line};
+use crate::present::screen::{Key, Size, Sort, Viewer, plain_line};
 use crate::present::status::{Limits, SystemStatus};
 use crate::present::status_document::StatusDocument;
 use crate::present::text::line::Line;
@@ -78,6 +78,13 @@ fn assert_screens(name: &str, viewer: &Viewer, now_ns: i64) {
     }
 }
 
+/// Presses a key that must not quit, and returns whether it changed the display settings.
+fn changes(viewer: &mut Viewer, key: Key, size: Size) -> bool {
+    let before = viewer.controls;
+    assert!(viewer.press(key, size).is_continue());
+    viewer.controls != before
+}
+
 #[test]
 fn healthy_and_outage_screens_match_golden() {
     let mut test_watcher = TestWatcher::new(Limits::SCREEN);
@@ -86,9 +93,9 @@ fn healthy_and_outage_screens_match_golden() {
     let test_watcher = outage();
     let mut viewer = test_watcher.viewer();
     assert_screens("outage", &viewer, test_watcher.wall_ns());
-    assert_eq!(viewer.press(Key::Char('o'), SIZES[0]), Reaction::Redraw);
+    assert!(changes(&mut viewer, Key::Char('o'), SIZES[0]));
     assert_screens("problems", &viewer, test_watcher.wall_ns());
-    viewer.press(Key::Char('?'), SIZES[0]);
+    changes(&mut viewer, Key::Char('?'), SIZES[0]);
     assert_screens("help", &viewer, test_watcher.wall_ns());
 }
 
@@ -96,11 +103,11 @@ fn healthy_and_outage_screens_match_golden() {
 fn stale_and_waiting_screens_match_golden() {
     let test_watcher = outage();
     let mut viewer = test_watcher.viewer();
-    viewer.set_trouble(Some("no connection to a server".to_owned()));
+    viewer.trouble = Some("no connection to a server".to_owned());
     assert_screens("stale", &viewer, test_watcher.wall_ns() + 95_000_000_000);
     let mut nothing = Viewer::default();
     assert_screens("waiting", &nothing, 0);
-    nothing.set_trouble(Some("connecting to nats://127.0.0.1:4222".to_owned()));
+    nothing.trouble = Some("connecting to nats://127.0.0.1:4222".to_owned());
     assert_eq!(nothing.draw(SIZES[0], 0)[0].text(), "connecting to nats://127.0.0.1:4222");
 }
 
@@ -141,7 +148,7 @@ fn quorum_loss_and_advice_fit_80x24_terminal() {
     for once in ["quorum lost", "bring back s2, s3", "\n  s2 ", "\n  s3 ", "\n  s1 ", "1 of 3", "press d"] {
         assert_eq!(first.matches(once).count(), 1, "{once:?} in\n{first}");
     }
-    viewer.press(Key::Char('d'), SIZES[0]);
+    changes(&mut viewer, Key::Char('d'), SIZES[0]);
     let whole = screen(&viewer, Size { columns: 200, rows: 200 });
     for folded in ["the quorum is 2", "s3 is offline (crashed)", "RECENT EVENTS"] {
         assert!(whole.contains(folded) && !first.contains(folded), "{folded:?} in\n{whole}");
@@ -183,29 +190,29 @@ fn keys_sort_pause_and_scroll() {
     let mut viewer = test_watcher.viewer();
     let size = Size { columns: 80, rows: 10 };
     let first = viewer.draw(size, test_watcher.wall_ns());
-    assert_eq!(viewer.press(Key::Up, size), Reaction::Nothing, "it is at the top");
-    assert_eq!(viewer.press(Key::Char('x'), size), Reaction::Nothing);
-    assert_eq!(viewer.press(Key::PageDown, size), Reaction::Redraw);
-    assert_eq!(viewer.controls().scroll, 7);
+    assert!(!changes(&mut viewer, Key::Up, size), "it is at the top");
+    assert!(!changes(&mut viewer, Key::Char('x'), size));
+    assert!(changes(&mut viewer, Key::PageDown, size));
+    assert_eq!(viewer.controls.scroll, 7);
     assert_ne!(viewer.draw(size, test_watcher.wall_ns()), first);
-    viewer.press(Key::End, size);
-    let last = viewer.controls().scroll;
-    assert_eq!(viewer.press(Key::Down, size), Reaction::Nothing, "it is at the end");
-    assert_eq!(viewer.controls().scroll, last);
-    assert_eq!(viewer.press(Key::Char('s'), size), Reaction::Redraw);
-    assert_eq!((viewer.controls().sort, viewer.controls().scroll), (Sort::Name, 0));
-    assert_eq!(viewer.press(Key::Char('p'), size), Reaction::Redraw);
+    changes(&mut viewer, Key::End, size);
+    let last = viewer.controls.scroll;
+    assert!(!changes(&mut viewer, Key::Down, size), "it is at the end");
+    assert_eq!(viewer.controls.scroll, last);
+    assert!(changes(&mut viewer, Key::Char('s'), size));
+    assert_eq!((viewer.controls.sort, viewer.controls.scroll), (Sort::Name, 0));
+    assert!(changes(&mut viewer, Key::Char('p'), size));
     let paused = viewer.draw(size, test_watcher.wall_ns());
     let mut intact = TestWatcher::new(Limits::SCREEN);
     intact.watch(&healthy(), 2);
     viewer.take(Arc::new(intact.status()));
     assert_eq!(viewer.draw(size, test_watcher.wall_ns()), paused, "it stays as it is");
-    viewer.press(Key::Char(' '), size);
+    changes(&mut viewer, Key::Char(' '), size);
     assert!(viewer.draw(size, intact.wall_ns())[0].text().starts_with("OK  "));
-    assert_eq!(viewer.press(Key::Char('?'), size), Reaction::Redraw);
-    assert_eq!(viewer.press(Key::Escape, size), Reaction::Redraw, "out of the help");
+    assert!(changes(&mut viewer, Key::Char('?'), size));
+    assert!(changes(&mut viewer, Key::Escape, size), "out of the help");
     for key in [Key::Escape, Key::Interrupt, Key::Char('q')] {
-        assert_eq!(viewer.press(key, size), Reaction::Quit);
+        assert!(viewer.press(key, size).is_break());
     }
 }
 
@@ -226,7 +233,7 @@ fn screen_fits_any_size_and_escapes_names() {
     for columns in (0..130).chain([1_000]) {
         for rows in [0, 1, 2, 3, 4, 5, 9, 24, 60] {
             let size = Size { columns, rows };
-            viewer.press(Key::Char(keys[random.below(keys.len())]), size);
+            changes(&mut viewer, Key::Char(keys[random.below(keys.len())]), size);
             let lines = viewer.draw(size, test_watcher.wall_ns());
             assert!(lines.len() <= rows, "{columns}x{rows}: {} lines", lines.len());
             for line in &lines {

@@ -1,5 +1,7 @@
 //! The key bindings of `view --watch`.
 
+use std::ops::ControlFlow;
+
 /// A key press that the live view may handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
@@ -71,27 +73,15 @@ pub(crate) struct Controls {
     pub(crate) scroll: usize,
 }
 
-/// The effect of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reaction {
-    /// The screen has changed.
-    Redraw,
-    /// The key had no effect.
-    Nothing,
-    /// The program should exit.
-    Quit,
-}
-
 impl Controls {
-    /// Handles a key. The body has `extent` lines, of which `room` fit on the screen.
-    pub(crate) fn press(&mut self, key: Key, room: usize, extent: usize) -> Reaction {
-        let before = *self;
+    /// Handles a key, and breaks if the program should exit. The body has `extent` lines, of which `room` fit on the screen.
+    pub(crate) fn press(&mut self, key: Key, room: usize, extent: usize) -> ControlFlow<()> {
         let last = extent.saturating_sub(room);
         // Clamp the scroll position, because the content may have become shorter since the last key press.
         self.scroll = self.scroll.min(last);
         match key {
-            Key::Interrupt | Key::Char('q' | 'Q') => return Reaction::Quit,
-            Key::Escape if !self.help => return Reaction::Quit,
+            Key::Interrupt | Key::Char('q' | 'Q') => return ControlFlow::Break(()),
+            Key::Escape if !self.help => return ControlFlow::Break(()),
             Key::Escape | Key::Char('?' | 'h') => {
                 self.help = !self.help;
                 self.scroll = 0;
@@ -114,6 +104,6 @@ impl Controls {
             Key::End | Key::Char('G') => self.scroll = last,
             Key::Char(_) => {}
         }
-        if *self == before { Reaction::Nothing } else { Reaction::Redraw }
+        ControlFlow::Continue(())
     }
 }

@@ -21,7 +21,7 @@ use crate::inspect;
 use crate::pipeline::{Pipeline, Settings, Step};
 use crate::present::assessment::Status;
 use crate::present::report::selection::ChosenGroups;
-use crate::present::screen::{Reaction, Viewer, plain_line};
+use crate::present::screen::{Viewer, plain_line};
 use crate::present::status::{Limits, RecentEvents, StatusContext, SystemStatus, Totals};
 use crate::present::text::line::Line;
 use crate::present::text::style::Style;
@@ -255,9 +255,8 @@ pub(crate) async fn on_terminal(
             input = terminal.input() => match input {
                 TerminalInput::Resized => {}
                 TerminalInput::Gone => break,
-                TerminalInput::Key(key) => match viewer.press(key, terminal.size()) {
-                    Reaction::Quit => break,
-                    Reaction::Redraw | Reaction::Nothing => {}
+                TerminalInput::Key(key) => if viewer.press(key, terminal.size()).is_break() {
+                    break;
                 },
             },
             changed = seen.changed() => {
@@ -266,7 +265,7 @@ pub(crate) async fn on_terminal(
                 }
                 let Seen { status, trouble } = seen.borrow_and_update().clone();
                 viewer.take(status);
-                viewer.set_trouble(trouble);
+                viewer.trouble = trouble;
                 viewer.set_rejection(*rejection.borrow());
             }
             _ = ticks.tick() => {}
