@@ -143,7 +143,7 @@ impl Check {
     /// Whether the check is enabled under these rules. META_001 always is.
     pub(crate) fn is_chosen(&self, rules: &Rules) -> bool {
         let chosen = rules.checks.as_ref().map_or(self.usual, |checks| checks.contains(self.code));
-        chosen || is_about_peers_online(self)
+        chosen || self.code == meta_001::CHECK.code
     }
 }
 
@@ -327,11 +327,6 @@ pub(crate) const ROUTE_MISSING: &Check = &meta_104::CHECK;
 /// META_107, which reports streams that are broken on running servers.
 pub(crate) const ASSETS_BROKEN: &Check = &meta_107::CHECK;
 pub(crate) const MESSAGES_LOST: &Check = &meta_109::CHECK;
-
-/// Whether this is the check that shows which peers are offline.
-pub(crate) fn is_about_peers_online(check: &Check) -> bool {
-    check.code == meta_001::CHECK.code
-}
 
 /// Returns the position in `findings` of the first finding about this group that matches the predicate `is`.
 pub(crate) fn position(findings: &[Finding], group: &Name, is: impl Fn(&Finding) -> bool) -> Option<usize> {

@@ -129,19 +129,15 @@ impl CheckReport {
         }
     }
 
-    /// Adds these connection and authentication flags to the suggested `nats` CLI commands.
+    /// Adds this invocation's connection flags to the suggested commands: `login` for the `nats` CLI, and `own`
+    /// for `metawatch`.
     #[must_use]
-    pub(crate) fn with_login(mut self, flags: &str) -> Self {
-        for finding in &mut self.findings {
-            let advice = std::mem::take(&mut finding.advice);
-            finding.advice = advice.into_iter().map(|advice| advice.with_login(flags)).collect();
+    pub(crate) fn with_flags(mut self, login: &str, own: &str) -> Self {
+        for advice in self.findings.iter_mut().flat_map(|finding| &mut finding.advice) {
+            *advice = advice.clone().with_login(login);
+            advice.add_own_flags(own);
         }
         self
-    }
-
-    /// Adds this invocation's connection flags to the suggested `metawatch` commands.
-    pub(crate) fn add_own_flags(&mut self, flags: &str) {
-        self.findings.iter_mut().flat_map(|it| &mut it.advice).for_each(|advice| advice.add_own_flags(flags));
     }
 
     /// Returns the reasons for an unknown verdict, omitting any reason that the summary already states.

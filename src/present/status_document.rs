@@ -12,9 +12,9 @@ use super::report::exposition::{Exposition, Format};
 use super::report::prometheus;
 use super::status::numbers::Numbers;
 use super::status::{SystemStatus, WatcherStatus, metrics};
+use crate::base::code;
 use crate::base::rejection::Rejection;
 use crate::decide::alert::AlertTable;
-use crate::decide::check;
 use crate::message::Severity;
 
 /// The data behind the status page, `/status.json`, `/events` and `/metrics`.
@@ -43,10 +43,8 @@ pub(crate) struct RelayedStatus {
 /// Returns the peers that have a critical META_001 alert. The latest poll's findings are ignored, so that a
 /// standby never reports a planned stop as critical before the active watcher does.
 pub(crate) fn critical_peers(alerts: &AlertTable) -> BTreeSet<(String, String)> {
-    let critical =
-        alerts.active().filter(|alert| alert.severity() == Severity::Critical).map(|alert| &alert.identity);
-    let offline =
-        critical.filter(|about| check::by_code(about.check).is_some_and(check::is_about_peers_online));
+    let critical = alerts.active().filter(|alert| alert.severity() == Severity::Critical);
+    let offline = critical.map(|alert| &alert.identity).filter(|about| about.check == code::META_001);
     offline
         .filter_map(|about| Some((about.group.as_str().to_owned(), about.peer?.as_str().to_owned())))
         .collect()

@@ -3,7 +3,7 @@
 use crate::base::code;
 use crate::base::name::join_some;
 use crate::decide::alert::Alert;
-use crate::decide::check::{self, Finding, Subject, Verdict, by_group};
+use crate::decide::check::{Finding, Subject, Verdict, by_group};
 use crate::message::State;
 use crate::observe::epoch::{BYTES_MAX, Ended, REPLIES_MAX};
 use crate::observe::view::{Answer, ClusterView, Contact, EpochFacts, GroupView, Part, PeerView, label};
@@ -24,10 +24,7 @@ pub(super) fn reasons(view: &ClusterView, findings: &[Finding]) -> Vec<String> {
         reasons.extend(incomplete_list_reason(group));
         // Skip findings about a peer's load. The load is always unknown for a peer that doesn't respond, and
         // the missing response is reported already.
-        let unknown = |finding: &&Finding| {
-            finding.verdict == Verdict::Unknown
-                && check::by_code(finding.check).is_some_and(|check| check.about == Subject::Membership)
-        };
+        let unknown = |it: &&Finding| it.verdict == Verdict::Unknown && it.about() == Subject::Membership;
         for finding in found.iter().filter(unknown) {
             // Any further reasons would be truncated below.
             if reasons.len() >= REASONS_MAX {
@@ -178,10 +175,8 @@ pub(crate) fn last_known_state(alert: &Alert) -> String {
         Some(id) => label(Some(&alert.subject_name), id),
         None => format!("meta group {}", alert.identity.group),
     };
-    let is_about_a_peer_online =
-        check::by_code(alert.identity.check).is_some_and(check::is_about_peers_online);
     let state = match alert.state {
-        State::Firing if is_about_a_peer_online => "offline".to_owned(),
+        State::Firing if alert.identity.check == code::META_001 => "offline".to_owned(),
         State::Firing => format!("{} is firing", alert.identity.check),
         State::Suspected | State::Resolved => "suspected".to_owned(),
     };

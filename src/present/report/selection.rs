@@ -92,10 +92,12 @@ impl ChosenGroups {
         step
     }
 
-    /// Removes all groups that are not selected, and the findings and remarks about them.
+    /// Removes all groups that are not selected, and the findings, incidents and remarks about them.
     fn select(&self, step: &mut Step) {
         step.view.select_remarks(|key| self.contains(key.as_str()));
-        retain(step, |key| self.contains(key));
+        step.view.groups.retain(|group| self.contains(group.key.as_str()));
+        step.findings.retain(|finding| self.contains(finding.group.as_str()));
+        step.heartbeat.active.retain(|incident| self.contains(&incident.group));
     }
 }
 
@@ -116,20 +118,9 @@ pub(crate) fn select_known_groups(
     Ok(())
 }
 
-/// Removes the groups that are not wanted, with their findings and incidents.
-pub(crate) fn retain(step: &mut Step, wanted: impl Fn(&str) -> bool) {
-    step.view.groups.retain(|group| wanted(group.key.as_str()));
-    step.findings.retain(|finding| wanted(finding.group.as_str()));
-    step.heartbeat.active.retain(|incident| wanted(&incident.group));
-}
-
 fn suggest_groups(step: &Step, name: &str) -> String {
-    let mut names: Vec<(f64, &str)> = step
-        .view
-        .groups
-        .iter()
-        .map(|group| (strsim::jaro_winkler(name, group.key.as_str()), group.key.as_str()))
-        .collect();
+    let keys = step.view.groups.iter().map(|group| group.key.as_str());
+    let mut names: Vec<(f64, &str)> = keys.map(|key| (strsim::jaro_winkler(name, key), key)).collect();
     names.sort_by(|(a, first), (b, second)| b.total_cmp(a).then_with(|| first.cmp(second)));
     if names.is_empty() {
         return "no server reported a meta group".to_owned();

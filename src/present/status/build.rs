@@ -14,7 +14,7 @@ use crate::decide::asset_text::counted;
 use crate::decide::check::{self, Verdict};
 use crate::decide::impact::carries_impact;
 use crate::decide::open_alert::OpenAlert;
-use crate::message::{ActiveAlert, Monitor};
+use crate::message::{ActiveAlert, EventEpoch, Monitor};
 use crate::observe::view::PeerView;
 use crate::pipeline::Step;
 use crate::present::assessment::{
@@ -56,9 +56,8 @@ impl SystemStatus {
         chosen: &ChosenGroups,
         context: &StatusContext<'_>,
     ) -> Self {
-        let recent = context.recent.of_groups(|key| chosen.contains(key));
-        let context = StatusContext { recent: &recent, ..*context };
-        Self { only: chosen.names().to_vec(), ..Self::of(assessment, None, &context) }
+        let recent = context.recent.0.iter().filter(|event| chosen.contains(&event.group)).cloned().collect();
+        Self { only: chosen.names().to_vec(), recent, ..Self::of(assessment, None, context) }
     }
 
     /// Returns a copy without the meta groups that are known to be healthy. `counts` still includes them.
@@ -110,8 +109,10 @@ impl SystemStatus {
         publishing: Option<PublishingStatus>,
         context: &StatusContext<'_>,
     ) -> Self {
-        let step @ Step { view, heartbeat, .. } = assessment.step;
+        let Step { view, heartbeat, .. } = assessment.step;
         let StatusContext { recent, totals, monitor, since, system, login, limits, .. } = *context;
+        let EventEpoch { ended, expected, heard, missing, elapsed_ms, .. } =
+            event::event_epoch(&view.epoch, monitor);
         let own_counts = assessment.counts();
         let own = assessment.incidents.iter().take(limits.incidents);
         let own: Vec<_> = own.map(|alert| incident(alert, assessment, login)).collect();
@@ -139,11 +140,11 @@ impl SystemStatus {
             system: system.map(str::to_owned),
             only: Vec::new(),
             interval_ms: heartbeat.interval_ms,
-            epoch: epoch_status(step, monitor),
+            epoch: EpochStatus { number: view.epoch.number, ended, expected, heard, missing, elapsed_ms },
             counts,
             groups,
             incidents,
-            recent: recent.iter().cloned().collect(),
+            recent: recent.0.clone().into(),
             notes: view.remarks().take(NOTES_MAX).cloned().collect(),
             left_out: omitted.map(|(list, omitted)| (list.to_owned(), omitted)).collect(),
             watcher: WatcherStatus {
@@ -191,18 +192,6 @@ fn with_more_incidents(worst: String, incidents: &[IncidentStatus], counts: Coun
     match counts.incidents - 1 - parts as u64 {
         0 => worst,
         more => format!("{worst} And {}.", counted(more, "more incident")),
-    }
-}
-
-fn epoch_status(step: &Step, monitor: &Monitor) -> EpochStatus {
-    let epoch = event::event_epoch(&step.view.epoch, monitor);
-    EpochStatus {
-        number: step.view.epoch.number,
-        ended: epoch.ended,
-        expected: epoch.expected,
-        heard: epoch.heard,
-        missing: epoch.missing,
-        elapsed_ms: epoch.elapsed_ms,
     }
 }
 
@@ -286,10 +275,12 @@ fn incident(alert: &Alert, assessment: &Assessment<'_>, connection_flags: &str) 
     let Identity { check, group, peer } = &alert.identity;
     let shown = assessment.of_alert(alert);
     let finding = shown.map(|(_, assessed)| assessed.finding);
-    let reported = shown.map(|(group, assessed)| FindingReport::new(assessed, group, assessment));
+    let (summary, basis, cause, advice) =
+        match shown.map(|(group, it)| FindingReport::new(it, group, assessment)) {
+            Some(FindingReport { summary, basis, cause, advice, .. }) => (summary, basis, cause, advice),
+            None => (reasons::last_known_state(alert), None, None, Vec::new()),
+        };
     let view = peer.and_then(|id| assessment.group(group)?.view.peer(id));
-    let advice = reported.iter().flat_map(|reported| &reported.advice);
-    let advice = advice.map(|advice| advice.clone().with_login(connection_flags)).collect();
     let mut incident = ActiveAlert::of(alert);
     if let Some(name) = view.and_then(|peer| peer.name.as_ref()) {
         incident.name = text(name);
@@ -297,15 +288,13 @@ fn incident(alert: &Alert, assessment: &Assessment<'_>, connection_flags: &str) 
     IncidentStatus {
         incident,
         title: check::by_code(check).map_or(*check, |check| check.title).to_owned(),
-        summary: reported
-            .as_ref()
-            .map_or_else(|| reasons::last_known_state(alert), |reported| reported.summary.clone()),
+        summary,
         verdict: finding.map(|finding| finding.verdict),
-        basis: reported.as_ref().and_then(|reported| reported.basis),
-        cause: reported.and_then(|reported| reported.cause),
+        basis,
+        cause,
         evidence: view.map(|peer| event::evidence(peer, finding)),
         diagnosis: alert.diagnosis.clone(),
-        advice,
+        advice: advice.into_iter().map(|advice| advice.with_login(connection_flags)).collect(),
         flaps: alert.flaps,
     }
 }

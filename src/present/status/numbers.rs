@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Counts, PublishingStatus, Totals};
+use crate::base::code;
 use crate::base::name::Name;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::Alert;
@@ -120,7 +121,7 @@ fn incidents(open: &[&Alert]) -> BTreeMap<(&'static str, Severity, State), u64> 
         if check.about == Subject::Condition {
             counts.insert((check.code, Severity::Critical, State::Firing), 0);
         }
-        if check::is_about_peers_online(check) {
+        if check.code == code::META_001 {
             // META_001 fires as a warning during a planned stop.
             counts.insert((check.code, Severity::Warning, State::Firing), 0);
         }

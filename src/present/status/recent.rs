@@ -36,18 +36,16 @@ pub(crate) struct RecentEvent {
     pub(crate) summary: String,
 }
 
-/// A watcher's most recent events, up to [`RECENT_MAX`].
+/// A watcher's most recent events, up to [`RECENT_MAX`], the newest first.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RecentEvents {
-    events: VecDeque<RecentEvent>,
-}
+pub(crate) struct RecentEvents(pub(super) VecDeque<RecentEvent>);
 
 impl RecentEvents {
     /// Adds a new event.
     pub(crate) fn take(&mut self, event: &Event) {
         let peer = event.peer.as_ref();
-        self.events.truncate(RECENT_MAX - 1);
-        self.events.push_front(RecentEvent {
+        self.0.truncate(RECENT_MAX - 1);
+        self.0.push_front(RecentEvent {
             at: event.timestamp.clone(),
             check: event.check.clone(),
             group: event.group.name.clone(),
@@ -59,17 +57,6 @@ impl RecentEvents {
             seq: event.seq,
             summary: event.summary.clone(),
         });
-    }
-
-    /// Returns a copy with only the events of the `wanted` groups.
-    #[must_use]
-    pub(crate) fn of_groups(&self, wanted: impl Fn(&str) -> bool) -> Self {
-        Self { events: self.events.iter().filter(|event| wanted(&event.group)).cloned().collect() }
-    }
-
-    /// Returns the events, the newest first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &RecentEvent> {
-        self.events.iter()
     }
 }
 

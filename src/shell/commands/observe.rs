@@ -89,9 +89,8 @@ pub(super) fn with_connection(
     flags: &AssetFlags,
 ) -> CheckReport {
     let Some(config) = connection else { return report };
-    let mut report = report.with_login(&config.advice_flags(config.preferred.as_ref(), config.is_admin));
-    report.add_own_flags(&config.own_flags(flags.prefix()));
-    report
+    let login = config.advice_flags(config.preferred.as_ref(), config.is_admin);
+    report.with_flags(&login, &config.own_flags(flags.prefix()))
 }
 
 /// Evaluates the file at `path`, if given. Otherwise polls the servers, runs the `then` callback on the same
