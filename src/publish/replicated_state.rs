@@ -119,8 +119,8 @@ impl ReplicatedState {
         let mut restored = Restored::default();
         for alert in self.alerts {
             match alert.restore(now) {
-                Ok(alert) => restored.alerts.push(alert),
-                Err(_) => restored.refused += 1,
+                Some(alert) => restored.alerts.push(alert),
+                None => restored.refused += 1,
             }
         }
         for event in self.waiting {

@@ -98,29 +98,6 @@ pub(crate) struct SavedAlert {
     attribution: Option<Attribution>,
 }
 
-/// Why a saved alert is rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum InvalidAlert {
-    /// This version does not know the check.
-    #[error("its check is unknown")]
-    Check,
-    /// The peer ID is invalid.
-    #[error("its peer ID is invalid")]
-    Peer,
-    /// An incident ID is invalid.
-    #[error("its incident ID is invalid")]
-    Incident,
-    /// One of the alert's lists exceeds its maximum length.
-    #[error("it has a list that is too long")]
-    TooLong,
-    /// The alert has had no event, so no subscriber can know of it.
-    #[error("no event was published for it")]
-    NoEvent,
-    /// A number or a time is impossible.
-    #[error("it has a number that is out of range")]
-    Number,
-}
-
 impl SavedAlert {
     /// Returns the saved form of the alert, which omits the state that the next epoch recomputes.
     pub(crate) fn of(alert: &Alert) -> Self {
@@ -195,31 +172,14 @@ impl SavedAlert {
         alerts.extract_if(.., is_unknown).take(ALERTS_MAX).collect()
     }
 
-    /// Validates the saved alert and converts its times to this watcher's clock. Future times are clamped to
-    /// `now`.
-    pub(crate) fn restore(self, now: Stamp) -> Result<Alert, InvalidAlert> {
-        let check = check::by_code(&self.check).ok_or(InvalidAlert::Check)?;
-        let peer = self.peer.map(|id| PeerId::parse(&id).ok_or(InvalidAlert::Peer)).transpose()?;
-        if !std::iter::once(&self.incident)
-            .chain(&self.merged)
-            .chain(&self.quorum_incident)
-            .all(|id| is_incident(id))
-        {
-            return Err(InvalidAlert::Incident);
-        }
-        let too_long = self.merged.len() > MERGED_MAX
-            || self.diagnosis.len() > DIAGNOSES_MAX
-            || self.told_of.len() > UPDATES_MAX;
-        if too_long {
-            return Err(InvalidAlert::TooLong);
-        }
-        if self.seq == 0 {
-            return Err(InvalidAlert::NoEvent);
-        }
-        // The sequence limit is far below `u64::MAX`, so that a restored alert can keep counting.
-        if self.seq > SAVED_SEQ_MAX || self.since_ns < 0 || self.told_ns < 0 {
-            return Err(InvalidAlert::Number);
-        }
+    /// Converts the saved alert's times to this watcher's clock, and clamps future times to `now`. Returns `None` if
+    /// the alert is invalid, or if this version doesn't know its check.
+    pub(crate) fn restore(self, now: Stamp) -> Option<Alert> {
+        let check = check::by_code(&self.check).filter(|_| self.is_valid())?;
+        let peer = match &self.peer {
+            Some(id) => Some(PeerId::parse(id)?),
+            None => None,
+        };
         let at = |wall_ns: i64| Stamp::at_wall(wall_ns.min(now.wall_ns()), now);
         let alert = Alert {
             domain: self.domain.unwrap_or_else(|| domain_of(&self.group)),
@@ -260,7 +220,20 @@ impl SavedAlert {
         let quorum_relation = self
             .quorum_incident
             .map_or(alert.own_relation(), |incident| QuorumRelation::PartOf(incident, now));
-        Ok(Alert { quorum_relation, ..alert })
+        Some(Alert { quorum_relation, ..alert })
+    }
+
+    fn is_valid(&self) -> bool {
+        let mut incidents = std::iter::once(&self.incident).chain(&self.merged).chain(&self.quorum_incident);
+        incidents.all(|id| is_incident(id))
+            && self.merged.len() <= MERGED_MAX
+            && self.diagnosis.len() <= DIAGNOSES_MAX
+            && self.told_of.len() <= UPDATES_MAX
+            // No subscriber can know of an alert that has had no event. The upper limit is far below `u64::MAX`, so
+            // that a restored alert can keep counting.
+            && (1..=SAVED_SEQ_MAX).contains(&self.seq)
+            && self.since_ns >= 0
+            && self.told_ns >= 0
     }
 }
 
