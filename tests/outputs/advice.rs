@@ -39,6 +39,8 @@ fn suggested() -> BTreeSet<String> {
         off_since_start: true,
         removed: false,
         diagnosis: &[],
+        losses: None,
+        may_reset_consumers: true,
     };
     let advice = advice::for_peer(CauseKind::JetstreamDisabled, &case).into_iter();
     let advice = advice.chain(advice::for_group(CauseKind::TooFewMembers, &GroupCase::default()));

@@ -1,7 +1,5 @@
 //! Advice on a peer that is or may be offline.
 
-use std::ops::Deref;
-
 use super::condition::for_condition;
 use super::meta_log::warn_first;
 use super::{instruct, list, raft, run, shell_quoted, single_quoted, step_down};
@@ -28,26 +26,13 @@ pub(crate) struct PeerCase<'a> {
     pub(crate) removed: bool,
     /// The responses to the follow-up `HEALTHZ` and `RAFTZ` requests about the peer.
     pub(crate) diagnosis: &'a [Diagnosis],
-}
-
-/// A [`PeerCase`] with what is known about the cost of removing the peer.
-pub(super) struct PeerAdviceInput<'a> {
-    pub(super) peer: &'a PeerCase<'a>,
     /// Describes the streams and consumers that removing the peer would lose.
-    pub(super) losses: Option<&'a str>,
+    pub(crate) losses: Option<&'a str>,
     /// Whether a remaining server may run a version on which a removal resets R1 consumers.
-    pub(super) may_reset_consumers: bool,
+    pub(crate) may_reset_consumers: bool,
 }
 
-impl<'a> Deref for PeerAdviceInput<'a> {
-    type Target = PeerCase<'a>;
-
-    fn deref(&self) -> &PeerCase<'a> {
-        self.peer
-    }
-}
-
-impl PeerAdviceInput<'_> {
+impl PeerCase<'_> {
     fn shown(&self) -> String {
         self.name.map_or_else(|| format!("peer {}", printable(self.id)), |name| printable(name).into_owned())
     }
@@ -162,18 +147,13 @@ impl PeerAdviceInput<'_> {
 
 /// Returns the advice for a peer that is or may be offline. A diagnosis that a server reported takes
 /// precedence over `cause`.
-#[cfg(test)]
-pub(crate) fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
-    advise(cause, &PeerAdviceInput { peer: case, losses: None, may_reset_consumers: true })
-}
-
 #[expect(clippy::wildcard_enum_match_arm, reason = "with any other cause, its server may run")]
-pub(super) fn advise(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice> {
-    let shown = input.shown();
-    if let Some(advice) = by_diagnosis(input) {
+pub(crate) fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
+    let shown = case.shown();
+    if let Some(advice) = by_diagnosis(case) {
         return advice;
     }
-    if let Some(advice) = for_condition(cause, input.name) {
+    if let Some(advice) = for_condition(cause, case.name) {
         return advice;
     }
     match cause {
@@ -187,17 +167,17 @@ pub(super) fn advise(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advic
             list(),
         ],
         CauseKind::Crashed => vec![
-            input.start(),
+            case.start(),
             instruct(format!(
                 "check the server and system logs on {shown} for a panic, an out-of-memory kill or a full \
                  disk"
             )),
             list(),
         ],
-        CauseKind::CrashedOrUnreachable if input.name.is_none() => vec![list(), input.start()],
+        CauseKind::CrashedOrUnreachable if case.name.is_none() => vec![list(), case.start()],
         CauseKind::CrashedOrUnreachable => vec![
             list(),
-            input.start_host(),
+            case.start_host(),
             instruct(format!(
                 "if the host is up, check there whether {shown} is running. If not, read its log and start it \
                  again"
@@ -208,37 +188,37 @@ pub(super) fn advise(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advic
             )),
         ],
         CauseKind::DownBeforeTerm => {
-            vec![input.start(), instruct("read its log to see when and why it went down"), list()]
+            vec![case.start(), instruct("read its log to see when and why it went down"), list()]
         }
-        CauseKind::Ghost => for_dead_peer(input),
+        CauseKind::Ghost => for_dead_peer(case),
         CauseKind::Replaced => {
-            vec![input.remove("if it has been replaced for good"), input.start_otherwise(), list()]
+            vec![case.remove("if it has been replaced for good"), case.start_otherwise(), list()]
         }
         CauseKind::DamagedId => vec![
-            input.remove("if none of your servers is missing (no server can have this peer ID)"),
+            case.remove("if none of your servers is missing (no server can have this peer ID)"),
             instruct("find the server whose disk corrupted its peer list, before it restarts"),
         ],
-        _ => while_it_may_run(cause, input),
+        _ => while_it_may_run(cause, case),
     }
 }
 
-fn for_dead_peer(input: &PeerAdviceInput<'_>) -> Vec<Advice> {
-    let back = match input.name {
+fn for_dead_peer(case: &PeerCase<'_>) -> Vec<Advice> {
+    let back = match case.name {
         Some(_) => {
-            instruct(format!("if {} should still exist, start its server with that name", input.shown()))
+            instruct(format!("if {} should still exist, start its server with that name", case.shown()))
         }
-        None => input.start(),
+        None => case.start(),
     };
-    vec![back, input.remove("if you scaled down, renamed or replaced it and it will never come back")]
+    vec![back, case.remove("if you scaled down, renamed or replaced it and it will never come back")]
 }
 
 /// Returns the advice for a peer whose server may still be running.
 #[expect(clippy::wildcard_enum_match_arm, reason = "any other cause says nothing about what to do")]
-fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice> {
-    let shown = input.shown();
+fn while_it_may_run(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
+    let shown = case.shown();
     match cause {
-        CauseKind::JetstreamDisabled => for_disabled(input),
-        CauseKind::FrozenOrPartitioned if input.answers => vec![
+        CauseKind::JetstreamDisabled => for_disabled(case),
+        CauseKind::FrozenOrPartitioned if case.answers => vec![
             instruct(format!(
                 "{shown} is running and responding to metawatch, so check the network between it and the \
                  leader"
@@ -246,7 +226,7 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
             raft(),
         ],
         CauseKind::FrozenOrPartitioned => vec![
-            input.start_host(),
+            case.start_host(),
             instruct(format!(
                 "if the host is up, check there whether {shown} is running, suspended, or waiting for its disk"
             )),
@@ -291,7 +271,7 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
             ),
             raft(),
         ],
-        _ => [Some(list()), input.check_health(), Some(raft())].into_iter().flatten().collect(),
+        _ => [Some(list()), case.check_health(), Some(raft())].into_iter().flatten().collect(),
     }
 }
 
@@ -312,13 +292,13 @@ fn for_stuck(shown: &str) -> Vec<Advice> {
 }
 
 /// Returns the advice for a problem that a server reported in `HEALTHZ` or `RAFTZ`, if there is one.
-fn by_diagnosis(input: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
-    let shown = input.shown();
-    let kind = input.diagnosis.iter().find_map(|diagnosis| diagnosis.kind)?;
+fn by_diagnosis(case: &PeerCase<'_>) -> Option<Vec<Advice>> {
+    let shown = case.shown();
+    let kind = case.diagnosis.iter().find_map(|diagnosis| diagnosis.kind)?;
     Some(match kind {
-        DiagnosisKind::NotConfigured => warn_first(vec![input.remove_if_on_purpose(), input.configure()]),
-        DiagnosisKind::NotEnabled if input.removed => vec![input.restart_after_removal()],
-        DiagnosisKind::NotEnabled => warn_first(input.repair_jetstream().into()),
+        DiagnosisKind::NotConfigured => warn_first(vec![case.remove_if_on_purpose(), case.configure()]),
+        DiagnosisKind::NotEnabled if case.removed => vec![case.restart_after_removal()],
+        DiagnosisKind::NotEnabled => warn_first(case.repair_jetstream().into()),
         DiagnosisKind::Recovering => vec![instruct(format!("wait for {shown} to finish loading its data"))],
         DiagnosisKind::NotCurrent => vec![instruct(format!(
             "wait until {shown} has caught up with the leader. If it stays behind, check its disk and its \
@@ -340,14 +320,14 @@ fn by_diagnosis(input: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
 }
 
 /// Returns the advice for a server with JetStream disabled that has not reported the reason yet.
-fn for_disabled(input: &PeerAdviceInput<'_>) -> Vec<Advice> {
-    if input.removed {
-        return vec![input.restart_after_removal()];
+fn for_disabled(case: &PeerCase<'_>) -> Vec<Advice> {
+    if case.removed {
+        return vec![case.restart_after_removal()];
     }
-    let repair = if input.off_since_start {
-        [input.remove_if_on_purpose(), input.configure()]
+    let repair = if case.off_since_start {
+        [case.remove_if_on_purpose(), case.configure()]
     } else {
-        input.repair_jetstream()
+        case.repair_jetstream()
     };
-    warn_first(input.check_health().into_iter().chain(repair).collect())
+    warn_first(case.check_health().into_iter().chain(repair).collect())
 }

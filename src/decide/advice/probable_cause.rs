@@ -11,7 +11,7 @@ use super::store::{
 };
 use super::unsafe_version::upgrade_first;
 use super::{
-    GroupCase, PeerCase, Responders, for_disagreement, for_group, instruct, list, peer, raft, run,
+    GroupCase, PeerCase, Responders, for_disagreement, for_group, for_peer, instruct, list, raft, run,
     run_metawatch, supercluster,
 };
 use crate::base::code;
@@ -310,6 +310,7 @@ fn of_peer(cause: CauseKind, peer: &PeerView, context: AdviceContext<'_>) -> Vec
     let AdviceContext { view, group, impact, responders, diagnosis, assets, .. } = context;
     let member = responders.any_member.and_then(|id| group.peer(id)?.name.as_ref()).map(Name::as_str);
     let others = view.answering_groups > usize::from(group.answering > 0);
+    let losses = assets.map(|assets| assets.losses(peer.id));
     let case = PeerCase {
         name: peer.name.as_ref().map(Name::as_str),
         id: peer.id.as_str(),
@@ -320,13 +321,10 @@ fn of_peer(cause: CauseKind, peer: &PeerView, context: AdviceContext<'_>) -> Vec
         removed: peer.symptoms.said_removed
             || group.unagreed_removal.as_ref().is_some_and(|held| held.lacks.contains(&peer.id)),
         diagnosis,
+        losses: losses.as_deref(),
+        may_reset_consumers: responders.may_reset_consumers(peer.id),
     };
-    let may_reset_consumers = responders.may_reset_consumers(peer.id);
-    let losses = assets.map(|assets| assets.losses(peer.id));
-    peer::advise(
-        cause,
-        &peer::PeerAdviceInput { peer: &case, losses: losses.as_deref(), may_reset_consumers },
-    )
+    for_peer(cause, &case)
 }
 
 fn of_group(cause: CauseKind, context: AdviceContext<'_>) -> Vec<Advice> {

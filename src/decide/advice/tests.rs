@@ -19,6 +19,8 @@ fn case() -> PeerCase<'static> {
         off_since_start: false,
         removed: false,
         diagnosis: &[],
+        losses: None,
+        may_reset_consumers: true,
     }
 }
 
