@@ -18,7 +18,7 @@ use crate::decide::alert::{
     Alert, AlertRules, AlertTable, EpochCoverage, Identity, SavedAlert, SubjectInfo, Transition,
 };
 use crate::decide::cadence::Cadence;
-use crate::decide::check::{self, Finding, KnownAlerts, Verdict};
+use crate::decide::check::{self, Finding, Verdict};
 use crate::decide::diagnosis::{self, Replies};
 use crate::decide::health_requests::HealthRequests;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
@@ -426,9 +426,8 @@ impl Pipeline {
         let alerts = &self.alert_table;
         let announced = |finding: &Finding| alerts.announced_cause(&Identity::of(finding));
         let open = |finding: &Finding| alerts.get(&Identity::of(finding)).is_some_and(Alert::is_open);
-        let known = KnownAlerts { announced: &announced, open: &open };
         let (rules, inventories) = (&self.settings.rules, self.keeper.inventories());
-        let mut context = check::Context::new(view, rules, known, &self.history, inventories);
+        let mut context = check::Context::new(view, rules, &announced, &open, &self.history, inventories);
         context.source = &self.source;
         context.names_assets = self.keeper.options.names;
         context.confirmed_inventories = self.confirmed_inventories.as_ref();

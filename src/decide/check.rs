@@ -50,15 +50,13 @@ use serde::{Deserialize, Serialize};
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
-use crate::message::Severity;
+use crate::message::{CauseKind, Severity};
 use crate::observe::gate_reports::LastGateReports;
 use crate::observe::inventory::{Inventories, TaskHealth};
 use crate::observe::view::{Answer, ClusterView, GroupView, History, PeerView};
 
-pub(crate) use announced::Announced;
 use announced::keep_announced;
-pub(crate) use finding::PlannedStop;
-pub(crate) use finding::{Finding, Problem};
+pub(crate) use finding::{Finding, PlannedStop, Problem};
 pub(crate) use headline::offline;
 pub(crate) use meta_006::{conclude_early, is_quorum_still_lost};
 pub(crate) use meta_107::broken_assets;
@@ -233,7 +231,10 @@ pub(crate) struct Context<'a> {
     pub(crate) opened: Stamp,
     /// When the epoch ended. Checks use this as the current time.
     pub(crate) now: Stamp,
-    known: KnownAlerts<'a>,
+    /// Looks up the cause that a finding's alert has published, if any.
+    announced: &'a dyn Fn(&Finding) -> Option<CauseKind>,
+    /// Returns whether a finding has an open alert.
+    open: &'a dyn Fn(&Finding) -> bool,
     /// What earlier polls showed about the servers, such as their restarts and routes.
     history: &'a History,
     /// The streams and consumers of each group.
@@ -256,7 +257,8 @@ impl<'a> Context<'a> {
     pub(crate) fn new(
         view: &ClusterView,
         rules: &'a Rules,
-        known: KnownAlerts<'a>,
+        announced: &'a dyn Fn(&Finding) -> Option<CauseKind>,
+        open: &'a dyn Fn(&Finding) -> bool,
         history: &'a History,
         inventories: &'a Inventories,
     ) -> Self {
@@ -265,7 +267,8 @@ impl<'a> Context<'a> {
             rules,
             opened,
             now,
-            known,
+            announced,
+            open,
             history,
             inventories,
             confirmed_inventories: None,
@@ -296,22 +299,13 @@ impl<'a> Context<'a> {
     /// Whether this finding has an open alert. Checks use this for hysteresis, and to keep an alert unchanged
     /// while data is missing.
     pub(crate) fn is_open(&self, finding: &Finding) -> bool {
-        (self.known.open)(finding)
+        (self.open)(finding)
     }
 
     /// Whether a finding can open, change or resolve an alert. Only such a finding needs its details.
     pub(crate) fn concerns_alert(&self, finding: &Finding) -> bool {
         finding.verdict.is_bad() || self.is_open(finding)
     }
-}
-
-/// Lets checks look up the alerts that earlier polls opened.
-#[derive(Clone, Copy)]
-pub(crate) struct KnownAlerts<'a> {
-    /// Looks up the published cause of a finding's alert; `None` if there is none.
-    pub(crate) announced: Announced<'a>,
-    /// Returns whether a finding has an open alert.
-    pub(crate) open: &'a dyn Fn(&Finding) -> bool,
 }
 
 /// Returns the findings about one group. `findings` must be ordered by group key.
@@ -418,12 +412,7 @@ impl Impact {
 /// Counts the online peers of a group. It starts from the leader's peer list, and subtracts the peers that
 /// the findings already consider lost. This keeps the counts consistent with the findings.
 pub(crate) fn impact(group: &GroupView, findings: &[Finding]) -> Impact {
-    impact_of(group, of_group(findings, &group.key).iter())
-}
-
-fn impact_of<'a>(group: &GroupView, own: impl Iterator<Item = &'a Finding>) -> Impact {
-    let of_peers = own.filter(|finding| finding.check == meta_001::CHECK.code);
-    let lost: BTreeMap<PeerId, Verdict> = of_peers
+    let lost: BTreeMap<PeerId, Verdict> = peers_of(of_group(findings, &group.key))
         .filter_map(|finding| Some((finding.peer?, finding)))
         .filter(|(id, finding)| finding.verdict.is_bad() && is_lost(finding, group.peer(*id)))
         // A stuck peer may still vote, so it doesn't prove that the quorum is lost.

@@ -142,13 +142,10 @@ fn explained_by(
     own.explain(probable_cause, cause.because);
     (own.verdict, own.problem.occurrence) = (Verdict::Fault, None);
     own.problem.is_impact_local |= alert.explanation.is_impact_local;
-    own.problem.change(|problem| {
-        problem.grounds = problem.grounds.or(Some(Grounds::Observed));
-        problem.since = since.or(problem.since);
-        problem.words = None;
-    });
-    let words = Some(alert.summary())
-        .filter(|words| peer.is_some_and(|it| *words != offline(&it.label(), Some(&own))));
-    own.problem.change(|problem| problem.words = words);
+    own.problem.grounds = own.problem.grounds.or(Some(Grounds::Observed));
+    own.problem.since = since.or(own.problem.since);
+    own.problem.words = None;
+    let usual = peer.map(|peer| offline(&peer.label(), Some(&own)));
+    own.problem.words = Some(alert.summary()).filter(|words| usual.is_some_and(|usual| *words != usual));
     Some(own)
 }

@@ -15,9 +15,6 @@ use crate::observe::view::{GroupView, PeerView};
 /// (measured: up to 11 s).
 pub(super) const STARTING_MAX: Duration = Duration::from_secs(20);
 
-/// Looks up the published cause of a finding's alert; `None` if there is none.
-pub(crate) type Announced<'a> = &'a dyn Fn(&Finding) -> Option<CauseKind>;
-
 /// Keeps the published cause if this watcher has less evidence: the peer has never responded to it,
 /// monitoring was interrupted since the peer's last response, or the peer is recovering and no longer shows
 /// the original symptoms.
@@ -26,17 +23,14 @@ pub(super) fn keep_announced(results: &mut [Finding], group: &GroupView, context
         // A write error that the server reports itself is certain, so it replaces any earlier cause.
         let is_certain = result.problem.probable_cause == Some(ProbableCause::CannotWrite);
         let Some(kind) = result.cause().filter(|_| !is_certain) else { continue };
-        let known = (context.known.announced)(result).filter(|known| *known != kind);
+        let known = (context.announced)(result).filter(|known| *known != kind);
         let peer = result.peer.and_then(|id| group.peer(id)).filter(|peer| {
             (is_guess(kind) && knows_less(peer, kind, context.now)) || is_starting(group, peer, kind, context)
         });
         let (Some(known), Some(peer)) = (known, peer) else { continue };
         let mut because = vec!["this cause was reported earlier in the incident".to_owned()];
-        result.problem.change(|problem| {
-            problem.words = None;
-            because.extend(problem.cause.take().into_iter().flat_map(|cause| cause.because));
-        });
-        result.problem.occurrence = None;
+        because.extend(result.problem.cause.take().into_iter().flat_map(|cause| cause.because));
+        (result.problem.words, result.problem.occurrence) = (None, None);
         result.explain(ProbableCause::of_reported(known, peer), because);
     }
 }

@@ -1,7 +1,7 @@
 //! The headline about an offline peer.
 
 use super::Finding;
-use crate::message::{Cause, CauseKind};
+use crate::message::CauseKind;
 
 /// Returns a headline such as `s3 is offline (stopped)`.
 pub(crate) fn offline(name: &str, result: Option<&Finding>) -> String {
@@ -9,19 +9,13 @@ pub(crate) fn offline(name: &str, result: Option<&Finding>) -> String {
         return words;
     }
     let cause = result.and_then(|result| result.problem.cause.as_ref());
-    match cause.map(|cause| cause.kind) {
+    let what = match cause.map(|cause| cause.kind) {
         Some(CauseKind::FlagContradicted) => {
-            format!("{name} is marked offline, but is responding and in contact with the leader")
+            return format!("{name} is marked offline, but is responding and in contact with the leader");
         }
         Some(CauseKind::PartlyCutOff) => {
-            format!("{name} has a stalled disk or is partitioned from the leader")
+            return format!("{name} has a stalled disk or is partitioned from the leader");
         }
-        _ => format!("{name} is offline{}", cause_in_brackets(cause)),
-    }
-}
-
-fn cause_in_brackets(cause: Option<&Cause>) -> String {
-    let what = match cause.map(|cause| cause.kind) {
         Some(CauseKind::Stopping) => "stopped",
         Some(CauseKind::Crashed) => "crashed",
         Some(CauseKind::CrashedOrUnreachable) => "crashed or unreachable",
@@ -35,7 +29,7 @@ fn cause_in_brackets(cause: Option<&Cause>) -> String {
         Some(CauseKind::Ghost) => {
             cause.and_then(|cause| cause.because.first()).map_or("offline for a long time", String::as_str)
         }
-        _ => return String::new(),
+        _ => return format!("{name} is offline"),
     };
-    format!(" ({what})")
+    format!("{name} is offline ({what})")
 }

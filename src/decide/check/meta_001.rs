@@ -25,7 +25,7 @@ use crate::message::{CauseKind, Severity};
 use crate::observe::view::GroupView;
 use examine::ExaminedPeer;
 
-pub(super) use examine::write_error;
+pub(super) use examine::{out_of_contact_for, write_error};
 
 pub(super) const CHECK: Check = Check {
     code: code::META_001,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::meta_001::write_error;
 use super::returning::is_behind_a_catch_up;
-use super::unreachable::may_work_elsewhere;
+use super::unreachable::{may_work_elsewhere, names};
 use super::{Check, Context, Finding, ProbableCause, Problem, Subject, Verdict, Witness};
 use crate::base::code;
 use crate::base::name::{Name, join_some};
@@ -56,12 +56,14 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
     // A leader that was just elected has not heard from all its peers yet, so having too few peers online is
     // a fault only if it persists. A leader that is the only peer has no others to hear from.
     let alone = group.size == Some(1);
-    let short = group.short.filter(|streak| alone || (lasts(*streak) && streak.duration() >= SHORT_MIN));
+    let short = group
+        .short
+        .filter(|streak| alone || (streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() >= SHORT_MIN));
     // Two replies can both carry the leader's name and list different peers. Neither list can then be trusted to
     // show a lost quorum, as long as a quorum of peers reports following that leader.
     let short = short.filter(|_| !(group.led && context.history.has_conflicting_leader_replies(group)));
     // Use the same count of online peers that alerts show, which includes the findings of META_001.
-    let online = super::impact_of(group, results.iter()).online;
+    let online = super::impact(group, results).online;
     let enough = online.zip(group.quorum).is_some_and(|(online, quorum)| online >= quorum);
     // If the number of online peers is unknown, the group counts as working as long as a quorum follows the
     // leader.
@@ -99,11 +101,8 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
     }
     if outnumbered.is_some() {
         problem.witnesses.push(Witness::Short);
-        cause = group
-            .unagreed_removal
-            .as_ref()
-            .and_then(|_| too_few_online(group))
-            .or(Some(too_few_respond(group, context)));
+        cause = group.unagreed_removal.as_ref().and_then(|_| too_few_online(group));
+        cause = cause.or_else(|| Some(too_few_respond(group, context)));
     }
     cause = cause.map(|cause| as_seen_from_our_server(cause, group, context));
     if verdict == Verdict::Fault {
@@ -134,7 +133,7 @@ fn disconnected_since(group: &GroupView, context: &Context<'_>) -> Option<Stamp>
 
 fn without_routes(group: &GroupView, context: &Context<'_>) -> ExplainedCause {
     let lost = group.peers.iter().filter(|peer| context.history.is_unreachable(group, peer));
-    let lost = join_some(lost.map(PeerView::label).collect::<BTreeSet<_>>());
+    let lost = names(lost).unwrap_or_default();
     let (probable_cause, mut because) = too_few_respond(group, context);
     because.insert(0, format!("the connections to {lost} have closed"));
     (probable_cause, because)
@@ -192,9 +191,8 @@ fn has_empty_meta_logs(group: &GroupView, context: &Context<'_>) -> bool {
 }
 
 fn too_few_respond(group: &GroupView, context: &Context<'_>) -> ExplainedCause {
-    let broken = unable_to_write(group, context).into_iter().map(PeerView::label);
-    let broken = join_some(broken.collect::<BTreeSet<_>>());
-    let broken = (!broken.is_empty()).then(|| format!("{broken} cannot write the meta log"));
+    let broken = names(unable_to_write(group, context).into_iter());
+    let broken = broken.map(|broken| format!("{broken} cannot write the meta log"));
     let quorum = group.quorum.map(|quorum| format!("the quorum is {quorum}"));
     let because = [Some(answering(group)), switched_off(group), broken, quorum];
     (CauseKind::TooFewMembers.into(), because.into_iter().flatten().collect())
@@ -267,10 +265,6 @@ fn needs_old_contacts(group: &GroupView) -> bool {
     group.online.zip(group.quorum).is_some_and(|(online, quorum)| online < quorum + old)
 }
 
-fn lasts(streak: Streak) -> bool {
-    streak.epochs >= STANDING_EPOCHS_MIN
-}
-
 /// Explains a leader that peers follow but that we cannot reach.
 fn hidden_leader(group: &GroupView, streak: Streak, context: &Context<'_>) -> ExplainedCause {
     let leader = group.silent_leader.and_then(|id| group.peer(id));
@@ -322,8 +316,7 @@ fn without_a_leader(group: &GroupView, streak: Streak) -> ExplainedCause {
 /// servers run.
 fn switched_off(group: &GroupView) -> Option<String> {
     let off = group.peers.iter().filter(|peer| peer.member && peer.answer == Answer::Disabled);
-    let off = join_some(off.map(PeerView::label).collect::<BTreeSet<_>>());
-    (!off.is_empty()).then(|| format!("JetStream is disabled on {off}"))
+    names(off).map(|off| format!("JetStream is disabled on {off}"))
 }
 
 /// Explains a leader that has too few peers in contact, or has removed peers without a majority.

@@ -49,8 +49,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
     } else if let Some(mut open) = without_data(check, group, None, context) {
         let is_complete = mesh.is_complete(context.now);
         if is_complete && mesh.gateways.exist() {
-            let words = Some(format!("meta group {} has all its routes and gateways", group.key));
-            open.problem.words = words;
+            open.problem.words = Some(format!("meta group {} has all its routes and gateways", group.key));
         }
         results.push(if is_complete { open.with(Verdict::Clear) } else { open });
     }

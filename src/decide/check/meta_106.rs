@@ -4,7 +4,6 @@
 use super::level::fault;
 use super::{Check, Context, Finding, Subject, Verdict};
 use crate::base::code;
-use crate::base::code::META_001;
 use crate::message::{CatchUp, CauseKind, Severity};
 use crate::observe::view::{Answer, GroupView};
 
@@ -32,7 +31,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
         // dates from the outage.
         let is_offline = |other: &Finding| {
             let is_back = || other.verdict == Verdict::Clear && context.is_open(other);
-            other.check == META_001
+            other.check == code::META_001
                 && other.peer == Some(peer.id)
                 && (other.verdict == Verdict::Fault || is_back())
         };
@@ -49,7 +48,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
                 None if responds => result.with(Verdict::Clear),
                 _ => result,
             };
-        if result.verdict.is_bad() || context.is_open(&result) {
+        if context.concerns_alert(&result) {
             results.push(result);
         }
     }

@@ -46,6 +46,6 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
     let because = vec![reason, format!("{} attempts in a row have failed", failures.count), cost.to_owned()];
     let result = Finding::new(check, group, None, Verdict::Fault);
     let mut result = fault(result, ProbableCause::WatcherImpaired, words, because);
-    result.problem.change(|problem| problem.grounds = Some(Grounds::Observed));
+    result.problem.grounds = Some(Grounds::Observed);
     results.push(result.since(Some(failures.since)));
 }

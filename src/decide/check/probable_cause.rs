@@ -107,9 +107,8 @@ impl ProbableCause {
             | Self::GatewayMissing => CauseKind::PartlyCutOff,
             Self::Renamed => CauseKind::Renamed,
             Self::MajorityUnreachable => CauseKind::TooFewMembers,
-            Self::CrashLoop | Self::StreamsLost => CauseKind::Restarted,
+            Self::CrashLoop | Self::StreamsLost | Self::AllWereDown => CauseKind::Restarted,
             Self::MemoryFilling => CauseKind::StorageFilling,
-            Self::AllWereDown => CauseKind::Restarted,
         }
     }
 

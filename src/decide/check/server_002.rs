@@ -33,11 +33,8 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
     }
     // If two versions are equally common, the later one is taken as the target of the upgrade.
     let usual = counts.iter().max_by_key(|(version, count)| (**count, *version));
-    let Some(((_, usual), count)) = usual else {
-        each_peer(check, group, context, results, |_, _| None);
-        return;
-    };
     each_peer(check, group, context, results, |result, peer| {
+        let ((_, usual), count) = usual?;
         let (_, own) = version(peer)?;
         if own == *usual {
             return Some(result.with(Verdict::Clear));

@@ -47,10 +47,8 @@ pub(super) fn attribute(results: &mut [Finding], group: &GroupView, context: &Co
         if let Some(Explanation { attribution, headline, because }) = explanation {
             is_impact_local = true;
             result.problem.attribution = Some(attribution);
-            result.problem.change(|problem| {
-                problem.words = Some(headline);
-                problem.cause.iter_mut().for_each(|cause| cause.because.clone_from(&because));
-            });
+            result.problem.words = Some(headline);
+            result.problem.cause.iter_mut().for_each(|cause| cause.because.clone_from(&because));
         }
     }
     if is_impact_local {

@@ -91,16 +91,13 @@ pub(super) fn disconnected_own_server<'a>(
 pub(super) fn reword(results: &mut [Finding], group: &GroupView) {
     let Some(side) = group.quorum_gone().then(|| our_side(group)).flatten() else { return };
     let is_unreachable = |result: &&mut Finding| {
-        result.check == code::META_001
-            && UNREACHABLE_CAUSES
-                .iter()
-                .any(|kind| result.problem.probable_cause == Some(ProbableCause::Plain(*kind)))
+        let causes = UNREACHABLE_CAUSES.map(ProbableCause::Plain);
+        result.check == code::META_001 && result.problem.probable_cause.is_some_and(|it| causes.contains(&it))
     };
     for result in results.iter_mut().filter(is_unreachable) {
         let peer = result.peer.and_then(|id| group.peer(id));
         if let Some(peer) = peer.filter(|peer| peer.answer == Answer::None && !peer.is_known_to_be_down()) {
-            let words = format!("{} is unreachable from {side}", peer.label());
-            result.problem.words = Some(words);
+            result.problem.words = Some(format!("{} is unreachable from {side}", peer.label()));
         }
     }
 }

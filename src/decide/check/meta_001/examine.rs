@@ -145,7 +145,7 @@ fn path_facts(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Fact
     // A stuck follower can leave its routes idle, which must not resolve its alert after a takeover.
     let was_reported_stuck = || {
         let finding = Finding::new(&super::CHECK, group, Some(peer.id), Verdict::Unknown);
-        (context.known.announced)(&finding) == Some(CauseKind::MonitoringStuck)
+        (context.announced)(&finding) == Some(CauseKind::MonitoringStuck)
     };
     Facts::default()
         .with(OwnServerIsolated, history.started_alone(group).is_some() && !was_down)
@@ -166,7 +166,7 @@ fn has_lasted(streak: Option<Streak>, at_least: Duration) -> bool {
 }
 
 /// Returns for how long the leader has had no contact with a peer that it does not list as `current`.
-fn out_of_contact_for(peer: &PeerView) -> Option<Duration> {
+pub(in crate::decide::check) fn out_of_contact_for(peer: &PeerView) -> Option<Duration> {
     match peer.contact {
         Contact::Away(away) => Some(away),
         Contact::Fresh | Contact::Unknown => None,

@@ -1,13 +1,14 @@
 //! The sentences that explain a cause. Each [`Reason`] returns one, or `None` if it does not apply to the
 //! peer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::examine::{ExaminedPeer, denies_following_leader, write_error};
 use super::facts::Fact::*;
 use crate::base::name::{Name, join_some, printable};
 use crate::base::rules::STANDING_EPOCHS_MIN;
 use crate::base::stamp::{Stamp, human_duration};
+use crate::decide::check::unreachable;
 use crate::observe::view::{Answer, Contact, MESH_MAX, PeerView, Route};
 use crate::observe::wire::AnnouncementKind;
 
@@ -110,8 +111,7 @@ pub(super) fn successors(examined: &ExaminedPeer<'_>) -> Option<String> {
     let since = gone_since(examined)?;
     let joined = examined.group.joined.iter().filter(|(at, _)| at.has_reached(since));
     let joined = joined.filter_map(|(_, id)| examined.group.peer(*id).filter(|peer| peer.online));
-    let joined = join_some(joined.map(PeerView::label).collect::<BTreeSet<_>>());
-    (!joined.is_empty()).then(|| format!("{joined} joined the group after that"))
+    Some(format!("{} joined the group after that", unreachable::names(joined)?))
 }
 
 pub(super) fn stop_announced(examined: &ExaminedPeer<'_>) -> Option<String> {

@@ -14,7 +14,8 @@ use crate::base::stamp::human_duration;
 use crate::decide::check::Context;
 use crate::decide::check::attribution::{Attribution, NAMED_MAX};
 use crate::decide::check::clusters::{self, has_announced_stop, is_lost_to_leader};
-use crate::observe::view::{Answer, Contact, GroupView, PeerView};
+use crate::decide::check::meta_001::out_of_contact_for;
+use crate::observe::view::{Answer, GroupView, PeerView};
 
 /// How long after a host goes silent it can still be blamed for cutting off a healthy peer. With the default
 /// ping settings, the gateway connection to that host timed out after 31 to 47 s (measured on 2.12.8 and
@@ -97,12 +98,8 @@ fn silent_hosts<'a>(
 
 /// Returns a lower bound for how long the peer has been unreachable from the leader or from metawatch.
 fn unreachable_for(peer: &PeerView, context: &Context<'_>) -> Duration {
-    let away = match peer.contact {
-        Contact::Away(away) => Some(away),
-        Contact::Fresh | Contact::Unknown => None,
-    };
     let unanswered = peer.symptoms.silence.map(|silence| context.now.since(silence.since));
-    away.max(unanswered).unwrap_or_default()
+    out_of_contact_for(peer).max(unanswered).unwrap_or_default()
 }
 
 fn sign_of_life(peer: &PeerView) -> String {
