@@ -246,24 +246,21 @@ pub(crate) fn conclude(
     }
     let mut statements: Vec<ServerStatement> = Vec::new();
     let of_it = |health: &&Health| Some(health.server.peer) == about && is_of(group, &health.server);
-    for health in replies.health.iter().filter(of_it) {
-        let Health { server, error } = health;
-        let disabled = group.peer(health.server.peer).is_some_and(|peer| peer.answer == Answer::Disabled);
-        let says = match error {
-            Some(error) => error.clone(),
+    for Health { server, error } in replies.health.iter().filter(of_it) {
+        let disabled = group.peer(server.peer).is_some_and(|peer| peer.answer == Answer::Disabled);
+        let (says, kind) = match error {
+            Some(error) => (error.as_str(), DiagnosisKind::of_health(error)),
             // A server without JetStream in its configuration reports no error (measured, 2.12 and 2.15).
-            None if disabled => {
-                "its health check passes, so JetStream is not enabled in its configuration".to_owned()
-            }
-            None => "its health check passes (streams were not checked)".to_owned(),
+            None if disabled => (
+                "its health check passes, so JetStream is not enabled in its configuration",
+                Some(DiagnosisKind::NotConfigured),
+            ),
+            None => ("its health check passes (streams were not checked)", None),
         };
-        let kind = match error {
-            Some(error) => DiagnosisKind::of_health(error),
-            None => disabled.then_some(DiagnosisKind::NotConfigured),
-        };
+        let (server, says) = (server.name.clone(), says.to_owned());
         statements.push(ServerStatement {
             rank: 0,
-            server: server.name.clone(),
+            server,
             asked: "HEALTHZ",
             says,
             kind,
@@ -290,8 +287,6 @@ pub(crate) fn conclude(
             statements.push(ServerStatement { rank, server, asked: "RAFTZ", says, kind, missing });
         }
     }
-    statements.sort();
-    statements.dedup_by(|later, first| (&later.server, later.asked) == (&first.server, first.asked));
     join_same(statements)
 }
 
@@ -310,22 +305,18 @@ fn is_of(group: &GroupView, server: &Server) -> bool {
 /// Returns the Raft terms of the peers. Each election starts a new term, so the terms also reveal elections
 /// that polling missed.
 fn terms(group: &GroupView, replies: &Replies) -> Vec<Diagnosis> {
-    let mut statements: Vec<ServerStatement> = peer_reports(group, replies)
-        .filter_map(|raft| {
-            let term = raft.term?;
-            let (rank, does) = match raft.role {
-                Role::Leader => (0, "leads"),
-                Role::Candidate => (1, "is a candidate"),
-                Role::Follower | Role::Other => (2, "is"),
-            };
-            let says = format!("{does} in term {term}");
-            let server = raft.server.name.clone();
-            Some(ServerStatement { rank, server, asked: "RAFTZ", says, kind: None, missing: Vec::new() })
-        })
-        .collect();
-    statements.sort();
-    statements.dedup_by(|later, first| later.server == first.server);
-    join_same(statements)
+    let statements = peer_reports(group, replies).filter_map(|raft| {
+        let term = raft.term?;
+        let (rank, does) = match raft.role {
+            Role::Leader => (0, "leads"),
+            Role::Candidate => (1, "is a candidate"),
+            Role::Follower | Role::Other => (2, "is"),
+        };
+        let says = format!("{does} in term {term}");
+        let server = raft.server.name.clone();
+        Some(ServerStatement { rank, server, asked: "RAFTZ", says, kind: None, missing: Vec::new() })
+    });
+    join_same(statements.collect())
 }
 
 /// What one server reported in `HEALTHZ` or `RAFTZ`. The most important statements (lowest `rank`) sort
@@ -340,8 +331,10 @@ struct ServerStatement {
     missing: Vec<String>,
 }
 
-/// Combines identical statements from several servers into one diagnosis.
-fn join_same(statements: Vec<ServerStatement>) -> Vec<Diagnosis> {
+/// Sorts the statements, and combines identical ones from several servers into one diagnosis.
+fn join_same(mut statements: Vec<ServerStatement>) -> Vec<Diagnosis> {
+    statements.sort();
+    statements.dedup_by(|later, first| (&later.server, later.asked) == (&first.server, first.asked));
     let mut merged: Vec<Diagnosis> = Vec::new();
     for ServerStatement { server, asked, says, kind, missing, .. } in statements {
         let says: String = says.chars().take(SENTENCE_CHARS_MAX).collect();
@@ -420,11 +413,8 @@ fn sentence(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
     }
     parts.extend(contacts(raft, about, group));
     if about.is_none() && raft.leader.is_none() {
-        parts.extend(
-            Some(join_some(missing(raft, group)))
-                .filter(|names| !names.is_empty())
-                .map(|names| format!("missing {names}")),
-        );
+        let names = join_some(missing(raft, group));
+        parts.extend((!names.is_empty()).then(|| format!("missing {names}")));
     }
     (!parts.is_empty()).then(|| parts.join(", "))
 }

@@ -11,7 +11,7 @@ mod unresponsive;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::asset_text::{describe_asset_counts, describe_condition};
 use super::lost_data::{self, LostData};
@@ -52,6 +52,14 @@ impl AssetFilter {
         self.account.as_deref().is_none_or(|wanted| wanted == account || Some(wanted) == account_name)
             && self.stream.as_deref().is_none_or(|wanted| wanted == stream)
     }
+}
+
+/// A stream or consumer with the key of its meta group, for a list that covers several groups.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct InGroup<T = AffectedAsset> {
+    #[serde(flatten)]
+    pub(crate) asset: T,
+    pub(crate) group: Name,
 }
 
 /// The state of the streams and consumers of each meta group that has an inventory, by group key.

@@ -6,7 +6,6 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::base::name::{printable, thousands};
-use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::inventory::{Doubt, Inventory, LostStream};
 use crate::observe::view::GroupView;
 
@@ -44,14 +43,15 @@ pub(crate) fn describe_doubt(doubt: Doubt, group: &GroupView) -> String {
     }
 }
 
+/// The text says "at least" because the stream may have stored more messages after the last inventory.
+pub(crate) fn describe_fall(before: u64, after: u64) -> String {
+    format!("its last sequence fell from at least {} to {}", thousands(before), thousands(after))
+}
+
 /// Describes how a stream lost its messages or disappeared.
 pub(crate) fn describe_lost_stream(stream: &LostStream) -> String {
     match stream.sequences {
-        Some((before, after)) => {
-            // The text says "at least" because the stream may have stored more messages after the last
-            // inventory.
-            format!("its last sequence fell from at least {} to {}", thousands(before), thousands(after))
-        }
+        Some((before, after)) => describe_fall(before, after),
         None if stream.was_orphan => {
             "it was deleted or replaced after a restart, probably because the meta log was lost".to_owned()
         }
@@ -78,13 +78,6 @@ pub(crate) fn describe_consumer_ahead(delivered: u64, last_sequence: u64) -> Str
 /// Returns the streams that recently lost messages or disappeared, followed by the consumers that are ahead
 /// of their streams.
 pub(crate) fn list(inventory: &Inventory) -> Vec<LostData> {
-    let entry = |key: &AssetKey, reason| LostData {
-        account: key.account.to_string(),
-        account_name: inventory.accounts.get(&key.account).cloned(),
-        stream: key.stream.to_string(),
-        consumer: key.consumer.as_deref().map(str::to_owned),
-        reason,
-    };
     let streams =
         inventory.recent_losses(inventory.taken_ns).flat_map(|loss| &loss.named).filter_map(|lost| {
             // The account's name is read from the saved label, because the inventory forgets an account once its
@@ -101,9 +94,12 @@ pub(crate) fn list(inventory: &Inventory) -> Vec<LostData> {
         });
     let mut list: Vec<LostData> = streams.collect();
     for (stream, behind) in inventory.consumers_ahead.iter() {
-        list.extend(behind.consumers.iter().map(|(name, delivered)| {
-            let key = AssetKey { consumer: Some(name.clone()), ..stream.clone() };
-            entry(&key, describe_consumer_ahead(*delivered, behind.last_sequence))
+        list.extend(behind.consumers.iter().map(|(name, delivered)| LostData {
+            account: stream.account.to_string(),
+            account_name: inventory.accounts.get(&stream.account).cloned(),
+            stream: stream.stream.to_string(),
+            consumer: Some(name.to_string()),
+            reason: describe_consumer_ahead(*delivered, behind.last_sequence),
         }));
     }
     list

@@ -36,7 +36,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use collector::{EvidenceCollector, GateRequest, Polls, SNAPSHOT_INTERVAL};
-pub(crate) use decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision, Safety};
+pub(crate) use decision::{AssetQuorum, EvidenceKind, GateDecision, Safety};
 pub(crate) use evidence::{GateEvidence, WatcherResponse};
 pub(crate) use known_gaps::KnownGaps;
 pub(crate) use members::RemainingQuorum;

@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::base::name::{Name, join_some, printable};
 use crate::base::stamp::human_duration;
 use crate::decide::asset_text::describe_unchecked;
-use crate::decide::impact::{AssetFilter, AssetReport, AssetReports, Availability};
+use crate::decide::impact::{AssetFilter, AssetReport, AssetReports, Availability, InGroup};
 use crate::decide::lost_data::LostData;
 use crate::decide::watcher_report::WatcherReport;
 use crate::message::{AffectedAsset, AssetImpact, CatchUp};
@@ -39,11 +39,11 @@ pub(crate) struct ImpactList {
     offline: Vec<String>,
     /// The peers that are not known to be offline, but did not list their streams.
     unresponsive: Vec<String>,
-    unavailable: Vec<ImpactRow>,
+    unavailable: Vec<InGroup>,
     /// The streams and consumers that are unavailable too if the replicas on unresponsive peers don't work.
-    possibly_unavailable: Vec<ImpactRow>,
-    no_margin: Vec<ImpactRow>,
-    lost: Vec<ImpactRow<LostData>>,
+    possibly_unavailable: Vec<InGroup>,
+    no_margin: Vec<InGroup>,
+    lost: Vec<InGroup<LostData>>,
     catch_up: Vec<CatchUp>,
     /// Descriptions of the checks that couldn't be performed this time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -56,13 +56,6 @@ pub(crate) struct ImpactList {
     /// Whether the list is incomplete, and no watcher sent its inventory.
     #[serde(skip)]
     lacks_watcher: bool,
-}
-
-#[derive(Debug, Serialize)]
-struct ImpactRow<T = AffectedAsset> {
-    #[serde(flatten)]
-    asset: T,
-    group: Name,
 }
 
 impl ImpactList {
@@ -110,15 +103,10 @@ impl ImpactList {
         sums.complete &= own.complete;
         sums.voters_unchecked |= own.voters_unchecked;
         sums.age_ms = sums.age_ms.max(own.age_ms);
-        let listed = |availability| {
-            report.list(availability).into_iter().map(|asset| ImpactRow { asset, group: group.clone() })
-        };
-        self.unavailable.extend(listed(Availability::Unavailable));
-        let possible = report.possibly_unavailable().into_iter();
-        self.possibly_unavailable.extend(possible.map(|asset| ImpactRow { asset, group: group.clone() }));
-        self.lost
-            .extend(report.lost_data().into_iter().map(|asset| ImpactRow { asset, group: group.clone() }));
-        self.no_margin.extend(listed(Availability::Degraded));
+        self.unavailable.extend(in_group(group, report.list(Availability::Unavailable)));
+        self.possibly_unavailable.extend(in_group(group, report.possibly_unavailable()));
+        self.lost.extend(in_group(group, report.lost_data()));
+        self.no_margin.extend(in_group(group, report.list(Availability::Degraded)));
         self.catch_up.extend(report.catch_up.values().cloned());
     }
 
@@ -154,14 +142,14 @@ impl ImpactList {
 
     /// Keeps only the streams and consumers that match `filter`, and recomputes the totals.
     pub(crate) fn only(mut self, filter: &AssetFilter) -> Self {
-        let count = |list: &mut Vec<ImpactRow>| {
-            list.retain(|ImpactRow { asset, .. }| {
+        let count = |list: &mut Vec<InGroup>| {
+            list.retain(|InGroup { asset, .. }| {
                 filter.has(&asset.account, asset.account_name.as_deref(), &asset.stream)
             });
             let consumers = list.iter().filter(|listed| listed.asset.consumer.is_some()).count();
             ((list.len() - consumers) as u64, consumers as u64)
         };
-        self.lost.retain(|ImpactRow { asset, .. }| {
+        self.lost.retain(|InGroup { asset, .. }| {
             filter.has(&asset.account, asset.account_name.as_deref(), &asset.stream)
         });
         count(&mut self.possibly_unavailable);
@@ -219,7 +207,7 @@ impl ImpactList {
             ("Degraded", &self.no_margin, up),
         ] {
             lines.extend((!assets.is_empty()).then(|| format!("\n{title}:")));
-            lines.extend(assets.iter().map(|ImpactRow { asset, group }| {
+            lines.extend(assets.iter().map(|InGroup { asset, group }| {
                 let name = labelled(asset, self.several_groups.then_some(group));
                 let reason = asset.reason.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
                 format!("  {name}: {} of {} replicas {up}{reason}", asset.online, asset.replicas)
@@ -231,13 +219,17 @@ impl ImpactList {
                 "data was lost: see the list at the end, and `metawatch explain META_109`".to_owned(),
             );
             lines.push("\nLost data:".to_owned());
-            lines.extend(self.lost.iter().map(|ImpactRow { asset, group }| {
+            lines.extend(self.lost.iter().map(|InGroup { asset, group }| {
                 let group = if self.several_groups { format!(" in {group}") } else { String::new() };
                 format!("  {asset}{group}: {}", asset.reason)
             }));
         }
         [self.lost_sites.clone(), lines].concat().join("\n") + "\n"
     }
+}
+
+fn in_group<T>(group: &Name, assets: Vec<T>) -> impl Iterator<Item = InGroup<T>> {
+    assets.into_iter().map(|asset| InGroup { asset, group: group.clone() })
 }
 
 pub(super) fn labelled(asset: &AffectedAsset, group: Option<&Name>) -> String {

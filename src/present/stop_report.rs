@@ -7,9 +7,9 @@ use serde::Serialize;
 use super::asset_reports::labelled;
 use crate::base::name::{join_some, printable, thousands};
 use crate::decide::asset_text::{counted, describe_asset_counts};
+use crate::decide::impact::InGroup;
 use crate::decide::stop_gate::{
-    AssetQuorum, DivergedStream, DoomedServer, EvidenceKind, GateDecision, RemainingQuorum, RestartLoss,
-    Safety, StopRequest,
+    AssetQuorum, DoomedServer, EvidenceKind, GateDecision, RemainingQuorum, RestartLoss, Safety, StopRequest,
 };
 use crate::present::text::style::{width, wrapped};
 
@@ -157,7 +157,7 @@ impl<'a> StopReport<'a> {
     fn caveats(&self) -> [(&str, Vec<String>); 2] {
         let GateDecision { not_checked, diverged, notes, .. } = self.decision;
         let not_checked = not_checked.iter().map(|it| format!("{}: {}", topic(it.what), it.why));
-        let name = |it: &DivergedStream| match self.decision.meta.len() {
+        let name = |it: &InGroup| match self.decision.meta.len() {
             0 | 1 => it.asset.to_string(),
             _ => format!("{} in {}", it.asset, it.group),
         };

@@ -31,9 +31,7 @@ const GROUPS_MAX: usize = 8_192;
 /// Per-group bookkeeping for sharing the alert table's capacity and each poll's event limit fairly among meta
 /// groups.
 #[derive(Clone, Debug, Default)]
-pub(super) struct GroupShares {
-    shares: BTreeMap<Name, GroupShare>,
-}
+pub(super) struct GroupShares(BTreeMap<Name, GroupShare>);
 
 #[derive(Clone, Copy, Debug)]
 struct GroupShare {
@@ -46,12 +44,6 @@ struct GroupShare {
     alerts: usize,
     /// How many of the group's alerts are resolved or only warnings.
     minor: usize,
-}
-
-impl GroupShare {
-    fn new(now: Stamp) -> Self {
-        Self { first: now, last: now, served: None, displaced: None, alerts: 0, minor: 0 }
-    }
 }
 
 fn is_critical(finding: &Finding) -> bool {
@@ -72,15 +64,15 @@ impl GroupShares {
         for finding in findings {
             // The findings of one group are adjacent, so look the group up only when it changes.
             if before.replace(&finding.group) != Some(&finding.group) {
-                self.shares.entry(finding.group.clone()).or_insert(GroupShare::new(now)).last = now;
+                self.count(&finding.group, now).last = now;
             }
         }
-        if self.shares.len() > GROUPS_MAX {
-            let mut by_age: Vec<_> = std::mem::take(&mut self.shares).into_iter().collect();
+        if self.0.len() > GROUPS_MAX {
+            let mut by_age: Vec<_> = std::mem::take(&mut self.0).into_iter().collect();
             by_age.sort_by_key(|(_, share)| (share.first, share.last));
-            self.shares = by_age.into_iter().take(GROUPS_MAX).collect();
+            self.0 = by_age.into_iter().take(GROUPS_MAX).collect();
         }
-        self.shares.values_mut().for_each(|share| (share.alerts, share.minor) = (0, 0));
+        self.0.values_mut().for_each(|share| (share.alerts, share.minor) = (0, 0));
         for (identity, alert) in alerts {
             let share = self.count(&identity.group, now);
             share.alerts += 1;
@@ -89,7 +81,8 @@ impl GroupShares {
     }
 
     fn count(&mut self, group: &Name, now: Stamp) -> &mut GroupShare {
-        self.shares.entry(group.clone()).or_insert(GroupShare::new(now))
+        let new = GroupShare { first: now, last: now, served: None, displaced: None, alerts: 0, minor: 0 };
+        self.0.entry(group.clone()).or_insert(new)
     }
 
     /// Counts a new alert for this group, and returns the incident's start time. That is `since`, or the time
@@ -125,7 +118,7 @@ impl GroupShares {
             .map(|(index, finding)| {
                 let turn = turns.entry(&finding.group).or_default();
                 *turn += 1;
-                let share = self.shares.get(&finding.group);
+                let share = self.0.get(&finding.group);
                 let is_new = share.is_none_or(|share| now.since(share.first) < KNOWN_AFTER);
                 let served = share.and_then(|share| share.served);
                 let is_warning = finding.verdict.is_bad() && !is_critical(finding);
@@ -148,10 +141,10 @@ impl GroupShares {
         now: Stamp,
     ) -> Option<Identity> {
         let own = *self.count(group, now);
-        let only_minor = !critical || self.shares.values().any(|share| share.minor > 0);
+        let only_minor = !critical || self.0.values().any(|share| share.minor > 0);
         let size = |share: &GroupShare| if only_minor { share.minor } else { share.alerts };
         let (largest, share) =
-            self.shares.iter_mut().max_by_key(|(_, share)| (size(share), share.first.steady_ns()))?;
+            self.0.iter_mut().max_by_key(|(_, share)| (size(share), share.first.steady_ns()))?;
         let is_younger = size(share) > size(&own) && share.first.steady_ns() > own.first.steady_ns();
         if !(size(share) > size(&own) + 1 || is_younger || (critical && only_minor)) {
             return None;

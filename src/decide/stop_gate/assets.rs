@@ -3,16 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision};
+use super::decision::{AssetQuorum, EvidenceKind, GateDecision};
 use super::members::{RemainingQuorum, absence, is_out};
 use super::restart_loss::emptied_server;
 use super::snapshots::GroupSnapshots;
 use super::stopped_streams::stopped_streams;
 use super::{KnownGaps, REPLICATED, RestartLoss, StopRequest, Upgrade};
-use crate::base::name::{PeerId, printable, thousands};
+use crate::base::name::{PeerId, printable};
 use crate::decide::asset_text::{
     counted, describe_difference, describe_membership, describe_replica, describe_unchecked, with_error,
 };
+use crate::decide::impact::InGroup;
+use crate::decide::lost_data::describe_fall;
 use crate::message::AffectedAsset;
 use crate::observe::asset_snapshot::{RaftzSupport, UnlistedStreamHealth};
 use crate::observe::replication::{self, Change, JudgedAsset, JudgedReplica, ReplicaState, quorum};
@@ -93,7 +95,7 @@ impl AssetDecision {
             {
                 let AssetQuorum { mut asset, quorum, .. } = remaining.describe(evidence);
                 asset.reason = Some(difference);
-                decision.diverged.push(DivergedStream { asset, group: quorum.group });
+                decision.diverged.push(InGroup { asset, group: quorum.group });
             }
             match list {
                 Some(list) => list.of(&mut decision, is_ignored).push(remaining.describe(evidence)),
@@ -371,13 +373,7 @@ impl<'a> RemainingReplicas<'a> {
         });
         let because: BTreeSet<String> = flawed.map(|(peer, own)| self.why(evidence, *peer, own)).collect();
         let membership = describe_membership(members, size - members, asset.voters - members);
-        let fallen = self.fallen_from.map(|earlier| {
-            format!(
-                "its last sequence fell from at least {} to {}",
-                thousands(earlier),
-                thousands(asset.sequence)
-            )
-        });
+        let fallen = self.fallen_from.map(|earlier| describe_fall(earlier, asset.sequence));
         let because = because.into_iter().chain(membership).chain(fallen).collect();
         let loss = loses_messages.then_some(RestartLoss::OnlyCopyInMemory).or(self.loss_at_start);
         let online = asset.members(|state| state != ReplicaState::Offline).count();

@@ -150,7 +150,7 @@ impl Polls {
 
 /// Collects the evidence for one or more proposed stops in a single pass. Alternate between calling
 /// [`Self::advance`] and carrying out [`Self::request`], until no request is left.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct EvidenceCollector {
     stops: Vec<StopRequest>,
     phase: Option<CollectorPhase>,
@@ -173,25 +173,7 @@ pub(crate) struct EvidenceCollector {
 impl EvidenceCollector {
     /// `known_gaps` are those that an earlier attempt has proved.
     pub(crate) fn new(stops: Vec<StopRequest>, known_gaps: KnownGaps) -> Self {
-        let (queued, polls, first, snapshots, assets, watcher) = Default::default();
-        let (phase, heartbeats, has_polled_through, repeats) = (Some(CollectorPhase::FirstPoll), 0, false, 0);
-        Self {
-            stops,
-            phase,
-            queued,
-            polls,
-            first,
-            snapshots,
-            assets,
-            watcher,
-            inventories: None,
-            lacks_inventory: false,
-            known_gaps,
-            standalone: StandaloneServers::default(),
-            heartbeats,
-            has_polled_through,
-            repeats,
-        }
+        Self { stops, known_gaps, phase: Some(CollectorPhase::FirstPoll), ..Self::default() }
     }
 
     /// Plans the next requests once the queue is empty. This can be slow if there are many streams and

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::{DoomedServer, RemainingQuorum, RestartLoss, Upgrade};
 use crate::base::name::{Name, ShortNames};
 use crate::base::stamp::{Stamp, human_duration, millis};
+use crate::decide::impact::InGroup;
 use crate::decide::open_alert::OpenAlert;
 use crate::message::AffectedAsset;
 
@@ -60,8 +61,9 @@ pub(crate) struct GateDecision {
     pub(crate) checked: Vec<Checked>,
     pub(crate) not_checked: Vec<NotChecked>,
     /// The streams on the stopping servers whose replicas differ, but have no gap that blocks the stop.
+    /// `asset.reason` describes the difference.
     #[serde(rename = "differing")]
-    pub(crate) diverged: Vec<DivergedStream>,
+    pub(crate) diverged: Vec<InGroup>,
     /// Notes for the user that don't affect the decision, such as an `--ignore` value that matches nothing.
     pub(crate) notes: Vec<String>,
     /// For `--any`: the note about unreachable meta groups, which an OK does not cover.
@@ -105,14 +107,6 @@ pub(crate) struct AssetQuorum {
     pub(crate) may_have_holes: bool,
 }
 
-/// A stream whose replicas hold different messages. `asset.reason` describes the difference.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct DivergedStream {
-    #[serde(flatten)]
-    pub(crate) asset: AffectedAsset,
-    pub(crate) group: Name,
-}
-
 /// Two running peers whose connection fails in at least one direction.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct BrokenRoute {
@@ -139,9 +133,6 @@ pub(crate) enum EvidenceKind {
     Watcher,
 }
 
-/// When the evidence was requested, or why it could not be obtained.
-pub(super) type EvidenceStatus = Result<Stamp, String>;
-
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Checked {
     pub(crate) what: EvidenceKind,
@@ -155,14 +146,6 @@ pub(crate) struct Checked {
 pub(crate) struct NotChecked {
     pub(crate) what: EvidenceKind,
     pub(crate) why: String,
-}
-
-impl AssetQuorum {
-    /// Returns an asset about which nothing is known but its quorum.
-    pub(super) fn new(asset: AffectedAsset, quorum: RemainingQuorum) -> Self {
-        let (loses_messages, loss, is_scaling, broken, has_gap, may_have_holes) = Default::default();
-        Self { asset, quorum, loses_messages, loss, is_scaling, broken, has_gap, may_have_holes }
-    }
 }
 
 impl BrokenRoute {
@@ -197,9 +180,9 @@ impl GateDecision {
         self.checked.iter().any(|checked| checked.what == kind)
     }
 
-    /// Adds a piece of evidence. Each kind of evidence is as old as its oldest piece, and counts as not
-    /// checked if any piece is missing.
-    pub(super) fn record(&mut self, what: EvidenceKind, status: EvidenceStatus) {
+    /// Adds a piece of evidence: when it was requested, or why it could not be obtained. Each kind of evidence is as
+    /// old as its oldest piece, and counts as not checked if any piece is missing.
+    pub(super) fn record(&mut self, what: EvidenceKind, status: Result<Stamp, String>) {
         match status {
             Ok(asked) => self.checked.push(Checked { what, age_ms: 0, asked }),
             Err(why) => self.not_checked.push(NotChecked { what, why }),

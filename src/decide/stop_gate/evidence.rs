@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::assets::AssetDecision;
 use super::decision::{BrokenRoute, EvidenceKind, GateDecision, Safety};
-use super::members::RemainingQuorum;
-use super::members::{has_stopped_following, is_out, members, meta_quorum};
+use super::members::{RemainingQuorum, has_stopped_following, is_out, members, meta_quorum};
 use super::routes::{RouteEvidence, RouteState, pairs};
 use super::snapshots::GroupSnapshots;
 use super::{DoomedServer, KnownGaps, REPLICATED, StandaloneServers, StopRequest, any};

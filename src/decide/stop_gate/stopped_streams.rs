@@ -44,7 +44,21 @@ pub(super) fn stopped_streams<'a>(
                 needed: quorum(members.len()),
                 because,
             };
-            (key, AssetQuorum { broken: true, ..AssetQuorum::new(asset, quorum) })
+            let (loses_messages, loss, is_scaling, has_gap, may_have_holes) = Default::default();
+            let broken = true;
+            (
+                key,
+                AssetQuorum {
+                    asset,
+                    quorum,
+                    loses_messages,
+                    loss,
+                    is_scaling,
+                    broken,
+                    has_gap,
+                    may_have_holes,
+                },
+            )
         })
     })
 }
