@@ -43,7 +43,6 @@ const UPDATES_MAX: usize = 16;
 /// Identifies an alert by its check, group and peer. It never changes, even across incidents.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Identity {
-    /// The code of the check.
     pub(crate) check: &'static str,
     /// The name that identifies the meta group, usually its JetStream domain or `default`.
     pub(crate) group: Name,
@@ -52,7 +51,6 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Returns the identity of the alert about a finding.
     pub(crate) fn of(finding: &Finding) -> Self {
         Self { check: finding.check, group: finding.group.clone(), peer: finding.peer }
     }
@@ -85,7 +83,6 @@ pub(crate) struct Alert {
     pub(crate) incident: String,
     /// How many events the incident has had.
     pub(crate) sequence: u64,
-    /// The current state.
     pub(crate) state: State,
     /// When the first evidence appeared, by the watcher's clock.
     pub(crate) since: Stamp,
@@ -101,7 +98,6 @@ pub(crate) struct Alert {
     pub(crate) verdict: Verdict,
     /// The peer's name at the incident's first event, used in NATS subjects; `_` for an alert about a group.
     pub(crate) subject_name: Name,
-    /// The domain of the group.
     pub(crate) domain: Name,
     /// The last size that the group's peers agreed on, and its quorum.
     pub(crate) size: Option<(u64, u64)>,
@@ -174,7 +170,6 @@ impl Alert {
 pub(crate) struct Transition {
     /// The alert after the change.
     pub(crate) alert: Alert,
-    /// The reason for the change.
     pub(crate) reason: Reason,
     /// The index of the finding that caused the change among the findings of the epoch; `None` if there is no
     /// longer a finding.
@@ -195,7 +190,6 @@ pub(crate) struct EpochCoverage<'a> {
 pub(crate) struct SubjectInfo {
     /// The peer's name for NATS subjects; `_` for a group.
     pub(crate) name: Name,
-    /// The domain of the group.
     pub(crate) domain: Name,
     /// The last size that the group's peers agreed on, and its quorum.
     pub(crate) size: Option<(u64, u64)>,

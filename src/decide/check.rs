@@ -69,7 +69,6 @@ pub(crate) use site::Site;
 pub(crate) struct Check {
     /// The check's code, such as `META_001`.
     pub(crate) code: &'static str,
-    /// The human-readable title.
     pub(crate) title: &'static str,
     /// The kind of problem that the check looks for.
     pub(crate) category: &'static str,

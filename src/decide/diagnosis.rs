@@ -89,7 +89,6 @@ pub(crate) enum Question {
 }
 
 impl Question {
-    /// Returns the subject of the request.
     pub(crate) fn subject(&self) -> String {
         match self {
             Self::Health(server) => format!("$SYS.REQ.SERVER.{}.HEALTHZ", server.as_str()),
@@ -106,7 +105,6 @@ impl Question {
         }
     }
 
-    /// Returns the payload of the request.
     pub(crate) fn payload(&self) -> &'static str {
         match self {
             Self::Health(_) => HEALTH_ENABLED,

@@ -44,17 +44,14 @@ pub(crate) struct Report<'a> {
 /// The overall verdict, with its findings and statistics.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct CheckReport {
-    /// The overall status, such as OK or CRITICAL.
     pub(crate) status: Status,
     /// The exit code of `metawatch check` for this status.
     pub(crate) code: u8,
-    /// A human-readable one-line summary.
     pub(crate) summary: String,
     /// Why the verdict is unknown, or unknown for some peers or groups; otherwise empty.
     pub(crate) unknown: Vec<String>,
     /// The findings, the worst first.
     pub(crate) findings: Vec<FindingReport>,
-    /// The statistics of each meta group.
     pub(crate) groups: Vec<GroupNumbers>,
     /// Problems of the system that concern no particular peer, such as two servers with the same name.
     pub(crate) warnings: Vec<String>,

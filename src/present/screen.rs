@@ -36,9 +36,7 @@ const STALE_MIN: Duration = Duration::from_secs(10);
 /// The size of a terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Size {
-    /// The number of characters in a line.
     pub(crate) columns: usize,
-    /// The number of lines.
     pub(crate) rows: usize,
 }
 
@@ -56,7 +54,6 @@ pub(crate) struct Viewer {
 }
 
 impl Viewer {
-    /// Creates a viewer that has no status yet.
     pub(crate) fn new(only_problems: bool) -> Self {
         Self { controls: Controls { only_problems, ..Controls::default() }, ..Self::default() }
     }

@@ -41,7 +41,6 @@ pub(crate) struct SystemStatus {
     pub(crate) timestamp: String,
     /// The worst status of all groups. `OK` needs positive evidence for every peer of every group.
     pub(crate) status: Status,
-    /// A human-readable one-line summary.
     pub(crate) summary: String,
     /// The id of the system, once known.
     pub(crate) system: Option<String>,
@@ -51,7 +50,6 @@ pub(crate) struct SystemStatus {
     /// The approximate maximum time until the next status, in milliseconds. A status is stale once it is
     /// older than both four intervals and 10 s.
     pub(crate) interval_ms: u64,
-    /// The statistics of the last epoch.
     pub(crate) epoch: EpochStatus,
     /// The total numbers of groups, peers, servers and incidents, including those omitted from the lists
     /// below.
@@ -67,7 +65,6 @@ pub(crate) struct SystemStatus {
     /// The number of entries omitted from each list, such as `{"groups":960}`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) left_out: BTreeMap<String, u64>,
-    /// The watcher's identity and statistics.
     pub(crate) watcher: WatcherStatus,
     /// The affected streams and consumers. Only a watcher sets this field and the following ones, so
     /// `view --watch` omits them.
@@ -112,7 +109,6 @@ pub(crate) struct EpochStatus {
     pub(crate) heard: u64,
     /// The servers that did not respond. A long list is truncated.
     pub(crate) missing: Vec<String>,
-    /// The duration of the epoch, in milliseconds.
     pub(crate) elapsed_ms: u64,
 }
 
@@ -139,7 +135,6 @@ pub(crate) struct GroupStatus {
     pub(crate) size: Option<u64>,
     /// The number of peers needed for a quorum.
     pub(crate) quorum: Option<u64>,
-    /// How many peers are online.
     pub(crate) online: Option<u64>,
     /// How many more peers may fail before quorum is lost; negative if it is lost or depends on stuck peers.
     pub(crate) failures_left: Option<i64>,
@@ -156,7 +151,6 @@ pub(crate) struct GroupStatus {
 /// The status of a peer, and what the servers report about it.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct PeerStatus {
-    /// The peer ID.
     pub(crate) id: String,
     /// The server name; `null` if no server ever reported it.
     pub(crate) name: Option<String>,
@@ -214,7 +208,6 @@ pub(crate) struct IncidentStatus {
     pub(crate) verdict: Option<Verdict>,
     /// Whether the servers reported the fault, or metawatch observed it.
     pub(crate) basis: Option<Grounds>,
-    /// The probable cause, and the reasons for it.
     pub(crate) cause: Option<Cause>,
     /// What the servers report about the peer; `null` if the incident is about a whole group.
     pub(crate) evidence: Option<Evidence>,
@@ -285,11 +278,9 @@ pub(crate) struct PublishingStatus {
 /// The size limits of a [`SystemStatus`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// The largest number of groups.
     pub(crate) groups: usize,
     /// The largest number of peers in all groups together.
     pub(crate) peers: usize,
-    /// The largest number of incidents.
     pub(crate) incidents: usize,
     /// The maximum length of each list of reporting servers, routes or clusters.
     pub(crate) reporters: usize,

@@ -23,7 +23,6 @@ const LISTED_MAX: usize = 200;
 /// Which parts of a view are shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shown {
-    /// Everything.
     All,
     /// Only what has a problem or is unknown.
     Problems,

@@ -11,7 +11,6 @@ use crate::message::{Advice, CauseKind, Diagnosis, DiagnosisKind};
 pub(crate) struct PeerCase<'a> {
     /// The server name; `None` if it has never been known.
     pub(crate) name: Option<&'a str>,
-    /// The peer ID.
     pub(crate) id: &'a str,
     /// Whether enough peers are online to commit a removal.
     pub(crate) can_agree: bool,

@@ -14,13 +14,11 @@ use crate::observe::view::GroupView;
 /// The result of one check for one peer or one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// The code of the check.
     pub(crate) check: &'static str,
     /// The name that identifies the meta group, usually its JetStream domain or `default`.
     pub(crate) group: Name,
     /// The peer; `None` if the finding is about the whole group.
     pub(crate) peer: Option<PeerId>,
-    /// The verdict.
     pub(crate) verdict: Verdict,
     /// How severe a fault is.
     pub(crate) severity: Severity,
@@ -37,7 +35,6 @@ pub(crate) struct Problem {
     pub(crate) grounds: Option<Grounds>,
     /// The evidence against the peer or group.
     pub(crate) witnesses: Vec<Witness>,
-    /// The most likely cause.
     pub(crate) cause: Option<Cause>,
     /// When the first evidence was seen, by the watcher's clock.
     pub(crate) since: Option<Stamp>,

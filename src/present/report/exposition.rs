@@ -22,7 +22,6 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// Returns the HTTP `Content-Type` for this format.
     pub(crate) fn content_type(self) -> &'static str {
         match self {
             Self::Prometheus => "text/plain; version=0.0.4; charset=utf-8",
@@ -76,7 +75,6 @@ pub(crate) struct Exposition {
 }
 
 impl Exposition {
-    /// Creates a writer with no metrics yet.
     pub(crate) fn new(format: Format) -> Self {
         Self { format, text: String::new() }
     }

@@ -17,15 +17,12 @@ use crate::publish::event;
 /// A finding, with its human-readable summary and advice.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct FindingReport {
-    /// The code of the check.
     pub(crate) check: &'static str,
-    /// The name of the group.
     pub(crate) group: String,
     /// The peer; `null` for a finding about the whole group.
     pub(crate) peer: Option<PeerNumbers>,
     /// The verdict. A confirmed or suspected fault remains in effect until there is evidence of recovery.
     pub(crate) verdict: Verdict,
-    /// The severity of a fault.
     pub(crate) severity: Severity,
     /// The measured value that the finding is based on; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -35,14 +32,11 @@ pub(crate) struct FindingReport {
     pub(crate) held: Option<State>,
     /// Whether the servers reported the fault, or metawatch observed it.
     pub(crate) basis: Option<Grounds>,
-    /// The probable cause.
     pub(crate) cause: Option<Cause>,
     /// The results of the follow-up requests, such as `HEALTHZ`, that were sent to diagnose the fault.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) diagnosis: Vec<Diagnosis>,
-    /// What to do next.
     pub(crate) advice: Vec<Advice>,
-    /// A human-readable one-line summary.
     pub(crate) summary: String,
 }
 

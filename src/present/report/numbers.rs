@@ -17,9 +17,7 @@ pub(crate) struct GroupNumbers {
     /// The group's name, leader, size and quorum, in the same form as in alert events.
     #[serde(flatten)]
     pub(crate) numbers: EventGroup,
-    /// How many peers are offline.
     pub(crate) offline: u64,
-    /// How many peers are suspected to be offline.
     pub(crate) suspected: u64,
     /// How many peers did not respond.
     pub(crate) silent: u64,

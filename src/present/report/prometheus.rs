@@ -63,7 +63,6 @@ pub(crate) fn unix_seconds(at: Stamp) -> String {
     format!("{}.{:03}", ns / 1_000_000_000, ns / 1_000_000 % 1_000)
 }
 
-/// Writes the series of the meta groups.
 pub(crate) fn of_groups(page: &mut Exposition, groups: &[GroupNumbers]) {
     type Value = fn(&GroupNumbers) -> String;
     let metrics: [(&'static str, &str, Value); 10] = [
@@ -126,7 +125,6 @@ fn of_verdict(verdict: Verdict, what: Verdict) -> &'static str {
     }
 }
 
-/// Writes the series of the peers.
 pub(crate) fn of_peers(page: &mut Exposition, peers: &[PeerNumbers]) {
     let each = |mut family: Family<'_>, value: &dyn Fn(&PeerNumbers) -> String| {
         for peer in peers {

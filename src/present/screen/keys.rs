@@ -5,15 +5,10 @@ use std::ops::ControlFlow;
 /// A key press that the live view may handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
-    /// A character.
     Char(char),
-    /// One line up.
     Up,
-    /// One line down.
     Down,
-    /// One page up.
     PageUp,
-    /// One page down.
     PageDown,
     /// To the top.
     Home,
@@ -28,10 +23,8 @@ pub(crate) enum Key {
 /// The order of peers and groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Sort {
-    /// The worst first.
     #[default]
     Worst,
-    /// By name.
     Name,
     /// The largest lag first.
     Lag,
@@ -59,15 +52,12 @@ impl Sort {
 /// The display settings that the user can change with keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Controls {
-    /// The sort order.
     pub(crate) sort: Sort,
     /// Whether to hide what is known to be healthy.
     pub(crate) only_problems: bool,
     /// Whether to show every incident with its reasons and advice, even if there is little room.
     pub(crate) details: bool,
-    /// Whether the screen is paused.
     pub(crate) paused: bool,
-    /// Whether the help is shown.
     pub(crate) help: bool,
     /// The first line of the body that is shown.
     pub(crate) scroll: usize,

@@ -30,21 +30,16 @@ const NOT_POLLED: &str = "not polled";
 /// The inputs for building a status, other than the epoch's result.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StatusContext<'a> {
-    /// The current alerts.
     pub(crate) alerts: &'a AlertTable,
-    /// The most recent events.
     pub(crate) recent: &'a RecentEvents,
     /// The counts of polls and replies since this watcher started.
     pub(crate) totals: &'a Totals,
-    /// The identity of this watcher.
     pub(crate) monitor: &'a Monitor,
-    /// When this watcher started.
     pub(crate) since: Stamp,
     /// The id of the system, once known.
     pub(crate) system: Option<&'a str>,
     /// The connection and authentication flags to add to suggested `nats` CLI commands.
     pub(crate) login: &'a str,
-    /// The size limits of the status.
     pub(crate) limits: Limits,
 }
 

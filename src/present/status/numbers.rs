@@ -28,9 +28,7 @@ pub(crate) const PEERS_MAX: usize = 2_000;
 /// The metric values of a watcher and the system that it monitors.
 #[derive(Clone, Debug)]
 pub(crate) struct Numbers {
-    /// The identity of the watcher.
     pub(crate) monitor: Monitor,
-    /// When the watcher started.
     pub(crate) since: Stamp,
     /// The id of the system, once known.
     pub(crate) system: Option<String>,
@@ -60,7 +58,6 @@ pub(crate) const ROLES: [&str; 5] = ["active", "standby", "reserve", "taking_ove
 /// The metric values from one epoch.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
-    /// The overall verdict.
     pub(crate) status: Status,
     /// The total counts, including groups and peers without their own series.
     pub(crate) counts: Counts,

@@ -16,23 +16,17 @@ pub(crate) const RECENT_MAX: usize = 30;
 pub(crate) struct RecentEvent {
     /// The time of the event. RFC 3339, UTC.
     pub(crate) at: String,
-    /// The code of the check.
     pub(crate) check: String,
-    /// The name of the group.
     pub(crate) group: String,
     /// The name of the peer; `_` for a whole group.
     pub(crate) name: String,
     /// The state of the incident after this event.
     pub(crate) state: State,
-    /// The reason for the event.
     pub(crate) reason: Reason,
-    /// The severity of the event.
     pub(crate) severity: Severity,
-    /// The id of the incident.
     pub(crate) incident: String,
     /// The number of the event within the incident.
     pub(crate) seq: u64,
-    /// A human-readable one-line summary.
     pub(crate) summary: String,
 }
 
@@ -41,7 +35,6 @@ pub(crate) struct RecentEvent {
 pub(crate) struct RecentEvents(pub(super) VecDeque<RecentEvent>);
 
 impl RecentEvents {
-    /// Adds a new event.
     pub(crate) fn take(&mut self, event: &Event) {
         let peer = event.peer.as_ref();
         self.0.truncate(RECENT_MAX - 1);
@@ -63,7 +56,6 @@ impl RecentEvents {
 /// The counts of epochs (polls) and server replies since the watcher started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Totals {
-    /// The total number of epochs.
     pub(crate) epochs: u64,
     /// Epochs that yielded no information about the system.
     pub(crate) blind_epochs: u64,
@@ -86,7 +78,6 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    /// Adds an epoch's counts to the totals.
     pub(crate) fn take(&mut self, epoch: &EpochFacts) {
         let Counts { rejected, late, duplicate, conflicting, unexpected, dropped, announcements_dropped } =
             epoch.counts;

@@ -20,14 +20,12 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    /// Creates a line without a colour.
     pub(crate) fn plain(text: &str) -> Self {
         let mut line = Self::default();
         line.push(None, text);
         line
     }
 
-    /// Creates a line in one colour.
     pub(crate) fn toned(tone: impl Into<Tone>, text: &str) -> Self {
         let mut line = Self::default();
         line.push(Some(tone.into()), text);

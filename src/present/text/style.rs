@@ -16,13 +16,10 @@ pub(crate) struct Style {
 /// The semantic role of some text, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tone {
-    /// A healthy state.
     Good,
-    /// A warning.
     Warning,
     /// A fault.
     Bad,
-    /// An unknown state.
     Unknown,
     /// Less important text.
     Faint,
@@ -54,7 +51,6 @@ impl From<Verdict> for Tone {
 }
 
 impl Style {
-    /// Creates a style with or without colours.
     pub(crate) fn new(color: bool) -> Self {
         Self { color }
     }
