@@ -186,13 +186,8 @@ impl AssetReport {
     /// Returns the state of an unreachable group's streams and consumers, from a watcher's inventory. All its
     /// peers count as offline.
     pub(crate) fn of_unreachable(inventory: &Inventory, site: &Site, now: Stamp) -> Self {
-        Self::new(
-            inventory,
-            &GroupView { size: site.size, ..GroupView::default() },
-            BTreeSet::new(),
-            true,
-            now,
-        )
+        let group = GroupView { size: site.size, ..GroupView::default() };
+        Self::new(inventory, &group, BTreeSet::new(), true, now)
     }
 
     /// Returns the online servers that cannot write one of their stream replicas.

@@ -3,7 +3,7 @@
 
 use crate::decide::asset_text::describe_unchecked;
 use crate::observe::asset_snapshot::{AccountNames, HealthCheck, TargetServer};
-use crate::observe::inventory::is_too_large;
+use crate::observe::inventory::{Inventories, is_too_large};
 use crate::observe::view::RemarkKind;
 use crate::pipeline::Step;
 use crate::present::report::selection::ChosenGroups;
@@ -31,11 +31,9 @@ impl HealthChecks {
     pub(super) fn note_unchecked(&self, step: &mut Step) {
         let with_streams =
             self.0.iter().filter(|(target, _)| target.totals.is_some_and(|totals| totals.0 > 0));
-        let unchecked = with_streams.filter_map(|(it, check)| {
-            Some((
-                it.name.to_string(),
-                check.as_ref().map_or_else(|why| Some(why.clone()), HealthCheck::unchecked_reason)?,
-            ))
+        let unchecked = with_streams.filter_map(|(target, check)| {
+            let why = check.as_ref().map_or_else(|why| Some(why.clone()), HealthCheck::unchecked_reason)?;
+            Some((target.name.to_string(), why))
         });
         for text in describe_unchecked(unchecked) {
             step.remark(RemarkKind::Note, text);
@@ -44,7 +42,10 @@ impl HealthChecks {
 
     /// Warns about each server whose health check reported an error that we couldn't verify, because listing
     /// the server's streams failed.
-    pub(super) fn warn_of_unlisted(&self, step: &mut Step, is_listed: impl Fn(&TargetServer) -> bool) {
+    pub(super) fn warn_of_unlisted(&self, step: &mut Step, listed: Option<&Inventories>) {
+        let is_listed = |target: &TargetServer| {
+            listed.is_some_and(|all| all.values().any(|it| it.has_listed(target.peer, &target.run)))
+        };
         for (target, check) in self.0.iter().filter(|(target, _)| !is_listed(target)) {
             let Some(key) = check.iter().flat_map(|check| check.health_errors.keys()).next() else {
                 continue;

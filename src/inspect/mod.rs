@@ -156,12 +156,7 @@ impl Inspection {
         }
         if has_health_remarks {
             health.note_unchecked(&mut observation.step);
-            health.warn_of_unlisted(&mut observation.step, |target| {
-                listed
-                    .into_iter()
-                    .flat_map(Inventories::values)
-                    .any(|it| it.has_listed(target.peer, &target.run))
-            });
+            health.warn_of_unlisted(&mut observation.step, listed);
         }
         Conclusion { observation, rules, watcher_alerts, assets }
     }

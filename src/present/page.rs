@@ -30,8 +30,7 @@ pub(super) fn text(status: Option<&Arc<SystemStatus>>, rejection: Option<Rejecti
     if let Some(status) = status {
         viewer.take(Arc::clone(status));
     }
-    let lines = viewer.draw(SIZE, now_ns);
-    let mut lines: Vec<String> = lines.iter().map(|line| line.text()).collect();
+    let mut lines: Vec<String> = viewer.draw(SIZE, now_ns).iter().map(|line| line.text()).collect();
     // Drop the footer, which lists the terminal's key bindings.
     lines.pop();
     lines.join("\n").trim_end().to_owned()
@@ -69,8 +68,7 @@ fn display_labels() -> String {
 /// Replaces each `{{name}}` placeholder in a single pass, so that placeholders inside a value aren't
 /// expanded.
 fn fill_template(template: &str, parts: &[(&str, String)]) -> String {
-    let mut page =
-        String::with_capacity(template.len() + parts.iter().map(|(_, text)| text.len()).sum::<usize>());
+    let mut page = String::new();
     let mut rest = template;
     while let Some((before, after)) = rest.split_once("{{") {
         page.push_str(before);

@@ -81,31 +81,19 @@ impl<'a> StopReport<'a> {
     }
 
     pub(crate) fn text(&self) -> String {
-        let GateDecision {
-            meta,
-            broken_routes,
-            alerts,
-            blocking,
-            interrupted,
-            changing,
-            unknown,
-            ignored,
-            ..
-        } = self.decision;
+        let GateDecision { meta, broken_routes, alerts, unknown, .. } = self.decision;
+        let GateDecision { blocking, changing, interrupted, ignored, .. } = self.decision;
         let mut lines = vec![self.summary.clone()];
         lines.extend(unknown.iter().skip(1).map(|why| format!("  {why}")));
         lines.extend(meta.iter().map(|quorum| {
             format!("  meta group {}: {}", quorum.group, describe_remaining(quorum, "current peer"))
         }));
-        lines.extend(
-            broken_routes
-                .iter()
-                .take(NAMED_MAX)
-                .map(|route| format!("  routes in {}: {}", route.group, route.description())),
-        );
-        lines.extend(
-            alerts.iter().map(|alert| format!("  alert {}: {}", printable(&alert.check), alert.summary())),
-        );
+        for route in broken_routes.iter().take(NAMED_MAX) {
+            lines.push(format!("  routes in {}: {}", route.group, route.description()));
+        }
+        for alert in alerts {
+            lines.push(format!("  alert {}: {}", printable(&alert.check), alert.summary()));
+        }
         let unavailable = if self.servers.is_empty() {
             "Unavailable if a server that hosts them stops"
         } else {

@@ -13,7 +13,7 @@ use super::text::style::{Style, Tone, ago, folded};
 use crate::base::name::{Name, ShortNames, join_some, printable, thousands};
 use crate::decide::asset_text::counted;
 use crate::decide::check::Finding;
-use crate::observe::view::{ClusterView, GroupView, Part};
+use crate::observe::view::{ClusterView, EpochFacts, GroupView, Part};
 use crate::publish::event::snapshot::part;
 use crate::publish::event::{self, Snapshot};
 
@@ -120,11 +120,8 @@ fn group_table(
         all.iter().filter(|peer| shown == Shown::All || !peer.verdict.is_well()).collect();
     let listed = peers::with_fitted_names(&listed, &all, names, screen);
     text.extend(peers::table(&listed, screen, true).iter().map(|line| lines::of_screen(line, style)));
-    if listed.len() < all.len() {
-        text.push_str(&format!(
-            "  {} not shown\n",
-            counted((all.len() - listed.len()) as u64, "healthy peer")
-        ));
+    if let hidden @ 1.. = all.len() - listed.len() {
+        text += &format!("  {} not shown\n", counted(hidden as u64, "healthy peer"));
     }
     let mut bad = report.bad().filter(|finding| finding.group == group.view.key.as_str());
     for finding in bad.by_ref().take(LISTED_MAX) {
@@ -145,14 +142,8 @@ fn overview(
     short: &ShortNames,
 ) -> String {
     let healthy = assessment.groups.iter().filter(|group| group.status == Status::Ok).count();
-    let head = style.paint(
-        Tone::Strong,
-        &format!(
-            "{} of {} meta groups are healthy",
-            thousands(healthy as u64),
-            thousands(assessment.groups.len() as u64)
-        ),
-    );
+    let (healthy, all) = (thousands(healthy as u64), thousands(assessment.groups.len() as u64));
+    let head = style.paint(Tone::Strong, &format!("{healthy} of {all} meta groups are healthy"));
     let heads = ["GROUP", "LEADER", "PEERS", "ONLINE", "CAN LOSE", "REPLIES", "STATUS"];
     let mut rows = vec![heads.map(|head| Line::toned(Tone::Faint, head))];
     for group in groups {
@@ -242,18 +233,12 @@ fn outsiders(view: &ClusterView, style: Style) -> String {
 
 /// Describes the epoch: how many servers responded, and any missing, unreadable or inconsistent replies.
 fn epoch_summary(view: &ClusterView, report: &CheckReport, style: Style, short: &ShortNames) -> String {
-    let epoch = &view.epoch;
-    let took = epoch.closed.since(epoch.opened);
+    let epoch @ EpochFacts { heard, expected, opened, closed, .. } = &view.epoch;
+    let took = ago(closed.since(*opened));
     let line = if report.counts_all_servers() {
-        format!(
-            "{} of {} servers responded in {}, at {}",
-            epoch.heard,
-            epoch.expected,
-            ago(took),
-            epoch.closed
-        )
+        format!("{heard} of {expected} servers responded in {took}, at {closed}")
     } else {
-        format!("evaluated at {}", epoch.closed)
+        format!("evaluated at {closed}")
     };
     let mut text = format!("{}\n", style.paint(Tone::Faint, &line));
     if !epoch.missing.is_empty() {

@@ -19,8 +19,8 @@ pub(crate) struct GroupCase<'a> {
     pub(crate) missing: Vec<String>,
     /// The peers that respond but have JetStream disabled.
     pub(crate) off: Vec<String>,
-    /// The peers that went silent at the same time, which suggests a network partition.
-    pub(crate) together: Vec<String>,
+    /// Whether several peers went silent at the same time, which suggests a network partition.
+    pub(crate) silenced_together: bool,
     /// Whether the silent peers could have a quorum of their own, and so could have removed the others.
     pub(crate) may_work_elsewhere: bool,
     /// The peers' responses to the follow-up `RAFTZ` request.
@@ -57,7 +57,7 @@ impl GroupCase<'_> {
 /// Returns the advice for bringing back peers that don't respond. If several went silent together, they may
 /// still be running on the other side of a partition.
 fn for_missing_peers(case: &GroupCase<'_>) -> Vec<Advice> {
-    let how = if case.together.is_empty() {
+    let how = if !case.silenced_together {
         "JetStream recovers by itself once a quorum is running"
     } else if case.may_work_elsewhere {
         // The step about the partition says when it is safe to repair the network.

@@ -336,9 +336,9 @@ fn of_group(cause: CauseKind, context: AdviceContext<'_>) -> Vec<Advice> {
     let reported = diagnosis.iter().flat_map(|diagnosis| diagnosis.missing.iter().cloned());
     let missing: BTreeSet<String> = down.map(PeerView::label).chain(reported).collect();
     let (off, missing) = missing.into_iter().partition(|name| is_off(view, group, name));
-    let together: BTreeSet<String> = group.silenced_together().into_iter().map(PeerView::label).collect();
-    let together = together.into_iter().collect();
-    let case = GroupCase { missing, off, together, may_work_elsewhere: may_work_elsewhere(group), diagnosis };
+    let silenced_together = !group.silenced_together().is_empty();
+    let may_work_elsewhere = may_work_elsewhere(group);
+    let case = GroupCase { missing, off, silenced_together, may_work_elsewhere, diagnosis };
     for_stuck_election(cause, group, &case).unwrap_or_else(|| for_group(cause, &case))
 }
 

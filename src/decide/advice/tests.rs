@@ -223,8 +223,8 @@ fn removed_peer_gets_advice_that_protects_its_streams() {
 
 #[test]
 fn peers_going_silent_together_suggest_partition() {
-    let together = vec!["s2".to_owned(), "s3".to_owned()];
-    let case = GroupCase { missing: together.clone(), together, ..GroupCase::default() };
+    let missing = vec!["s2".to_owned(), "s3".to_owned()];
+    let case = GroupCase { missing, silenced_together: true, ..GroupCase::default() };
     let first = &for_group(CauseKind::TooFewMembers, &case)[0].action;
     assert!(first.starts_with("bring back s2, s3") && first.contains("repair the network"), "{first}");
 }

@@ -40,13 +40,8 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
             "{pending} API requests are waiting at {}, the leader of meta group {}",
             leader.name, group.key
         );
-        (
-            words,
-            vec![format!(
-                "{pending} requests are waiting (limit {})",
-                thousands(context.rules.limits.pending)
-            )],
-        )
+        let limit = thousands(context.rules.limits.pending);
+        (words, vec![format!("{pending} requests are waiting (limit {limit})")])
     });
     let standing = group.pending_over.is_some_and(|over| over.epochs >= STANDING_EPOCHS_MIN);
     if result.verdict == Verdict::Fault && !standing && !context.is_open(&result) {

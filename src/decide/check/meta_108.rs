@@ -84,10 +84,6 @@ fn headline(TotalOutage { since, until, facts }: &TotalOutage) -> String {
 }
 
 fn measure(total_outage: &TotalOutage) -> Measure {
-    Measure {
-        value: millis(total_outage.until.since(total_outage.since)),
-        limit: 0,
-        critical: None,
-        unit: Unit::Ms,
-    }
+    let value = millis(total_outage.until.since(total_outage.since));
+    Measure { value, limit: 0, critical: None, unit: Unit::Ms }
 }

@@ -35,7 +35,7 @@ pub(crate) fn render(Report { check: report, assets }: Report<'_>) -> String {
             line(format!("  next: {}{command}", advice.action));
         }
     }
-    if let Some(more) = report.bad().count().checked_sub(FINDINGS_MAX).filter(|more| *more > 0) {
+    if let more @ 1.. = report.bad().count().saturating_sub(FINDINGS_MAX) {
         line(format!("and {more} more findings: see --format json"));
     }
     report.warnings.iter().for_each(|warning| line(format!("warning: {warning}")));

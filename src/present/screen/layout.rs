@@ -45,19 +45,17 @@ pub(super) fn body(status: &SystemStatus, controls: &Controls, size: Size, now_n
         group_lines(group, status, controls, columns, names, &mut lines);
         lines.push(Line::default());
     }
+    let mut remark = |tone, text: &str| lines.extend([Line::toned(tone, text), Line::default()]);
     if status.groups.is_empty() {
-        lines.push(Line::toned(Tone::Unknown, "no meta group found"));
-        lines.push(Line::default());
+        remark(Tone::Unknown, "no meta group found");
     }
     if hidden > 0 {
-        lines.push(Line::toned(Tone::Faint, &format!("healthy meta groups, not shown: {hidden}")));
-        lines.push(Line::default());
+        remark(Tone::Faint, &format!("healthy meta groups, not shown: {hidden}"));
     }
     if let Some(left_out) = status.left_out.get("groups") {
-        lines.push(Line::toned(Tone::Faint, &format!("and {left_out} more meta groups")));
-        lines.push(Line::default());
+        remark(Tone::Faint, &format!("and {left_out} more meta groups"));
     }
-    events(status, controls.details, columns, names, &mut lines);
+    events(status, controls.details, names, &mut lines);
     notes(status, columns, names, &mut lines);
     while lines.last().is_some_and(|line| line.spans.is_empty()) {
         lines.pop();
@@ -79,7 +77,7 @@ pub(super) fn rejected(
         lines.push(Line::default());
         let names = &short_names(status, size);
         lines.extend(incidents::lines(status, controls.details, size, now_ns, names));
-        events(status, controls.details, size.columns, names, &mut lines);
+        events(status, controls.details, names, &mut lines);
     }
     lines.into_iter().map(|line| line.cut(size.columns)).collect()
 }
@@ -165,7 +163,7 @@ fn peers<'a>(group: &'a GroupStatus, controls: &Controls) -> Vec<&'a PeerStatus>
 
 /// Adds the recent events. Events of open incidents are shown only with `details`, because they repeat the
 /// incident list above.
-fn events(status: &SystemStatus, details: bool, columns: usize, names: &ShortNames, lines: &mut Vec<Line>) {
+fn events(status: &SystemStatus, details: bool, names: &ShortNames, lines: &mut Vec<Line>) {
     let is_open =
         |event: &RecentEvent| status.incidents.iter().any(|it| it.incident.incident == event.incident);
     let mut events = status.recent.iter().filter(|event| details || !is_open(event)).peekable();
@@ -173,7 +171,7 @@ fn events(status: &SystemStatus, details: bool, columns: usize, names: &ShortNam
         return;
     }
     lines.push(Line::toned(Tone::Strong, "RECENT EVENTS"));
-    lines.extend(events.take(EVENTS_MAX).map(|event| event_line(event, names).cut(columns)));
+    lines.extend(events.take(EVENTS_MAX).map(|event| event_line(event, names)));
     lines.push(Line::default());
 }
 
