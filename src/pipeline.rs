@@ -18,13 +18,13 @@ use crate::decide::alert::{
     Alert, AlertRules, AlertTable, EpochCoverage, Identity, SavedAlert, SubjectInfo, Transition,
 };
 use crate::decide::cadence::Cadence;
-use crate::decide::check::{self, Finding, KnownAlerts, Verdict};
+use crate::decide::check::{self, Finding, Verdict};
 use crate::decide::diagnosis::{self, Replies};
 use crate::decide::health_requests::HealthRequests;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
 use crate::decide::leader_views;
 use crate::decide::open_alert::OpenAlert;
-use crate::decide::watcher_explanations::WatcherExplanations;
+use crate::decide::watcher_alerts::WatcherExplanations;
 use crate::message::{Heartbeat, Monitor, Reason, State};
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::LastGateReports;
@@ -320,7 +320,7 @@ impl Pipeline {
     /// Records the alerts of a running watcher. Call it before [`Self::plan`], so that the next poll also
     /// expects replies from the peers that these alerts name.
     pub(crate) fn record_watcher_alerts(&mut self, alerts: Vec<OpenAlert>) {
-        crate::decide::watcher_explanations::add_missing_peers(&alerts, &mut self.history);
+        crate::decide::watcher_alerts::add_missing_peers(&alerts, &mut self.history);
         self.watcher_alerts = alerts;
     }
 
@@ -416,9 +416,8 @@ impl Pipeline {
         let alerts = &self.alert_table;
         let announced = |finding: &Finding| alerts.announced_cause(&Identity::of(finding));
         let open = |finding: &Finding| alerts.get(&Identity::of(finding)).is_some_and(Alert::is_open);
-        let known = KnownAlerts { announced: &announced, open: &open };
         let (rules, inventories) = (&self.settings.rules, self.keeper.inventories());
-        let mut context = check::Context::new(view, rules, known, &self.history, inventories);
+        let mut context = check::Context::new(view, rules, &announced, &open, &self.history, inventories);
         context.source = &self.source;
         context.names_assets = self.keeper.options.names;
         context.confirmed_inventories = self.confirmed_inventories.as_ref();

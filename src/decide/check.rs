@@ -50,15 +50,13 @@ use serde::{Deserialize, Serialize};
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
-use crate::message::Severity;
+use crate::message::{CauseKind, Severity};
 use crate::observe::gate_reports::LastGateReports;
 use crate::observe::inventory::{Inventories, TaskHealth};
 use crate::observe::view::{Answer, ClusterView, GroupView, History, PeerView};
 
-pub(crate) use announced::Announced;
 use announced::keep_announced;
-pub(crate) use finding::PlannedStop;
-pub(crate) use finding::{Finding, Problem};
+pub(crate) use finding::{Finding, PlannedStop, Problem};
 pub(crate) use headline::offline;
 pub(crate) use meta_006::{conclude_early, is_quorum_still_lost};
 pub(crate) use meta_107::broken_assets;
@@ -71,7 +69,6 @@ pub(crate) use site::Site;
 pub(crate) struct Check {
     /// The check's code, such as `META_001`.
     pub(crate) code: &'static str,
-    /// The human-readable title.
     pub(crate) title: &'static str,
     /// The kind of problem that the check looks for.
     pub(crate) category: &'static str,
@@ -143,7 +140,7 @@ impl Check {
     /// Whether the check is enabled under these rules. META_001 always is.
     pub(crate) fn is_chosen(&self, rules: &Rules) -> bool {
         let chosen = rules.checks.as_ref().map_or(self.usual, |checks| checks.contains(self.code));
-        chosen || is_about_peers_online(self)
+        chosen || self.code == meta_001::CHECK.code
     }
 }
 
@@ -233,7 +230,10 @@ pub(crate) struct Context<'a> {
     pub(crate) opened: Stamp,
     /// When the epoch ended. Checks use this as the current time.
     pub(crate) now: Stamp,
-    known: KnownAlerts<'a>,
+    /// Looks up the cause that a finding's alert has published, if any.
+    announced: &'a dyn Fn(&Finding) -> Option<CauseKind>,
+    /// Returns whether a finding has an open alert.
+    open: &'a dyn Fn(&Finding) -> bool,
     /// What earlier polls showed about the servers, such as their restarts and routes.
     history: &'a History,
     /// The streams and consumers of each group.
@@ -256,7 +256,8 @@ impl<'a> Context<'a> {
     pub(crate) fn new(
         view: &ClusterView,
         rules: &'a Rules,
-        known: KnownAlerts<'a>,
+        announced: &'a dyn Fn(&Finding) -> Option<CauseKind>,
+        open: &'a dyn Fn(&Finding) -> bool,
         history: &'a History,
         inventories: &'a Inventories,
     ) -> Self {
@@ -265,7 +266,8 @@ impl<'a> Context<'a> {
             rules,
             opened,
             now,
-            known,
+            announced,
+            open,
             history,
             inventories,
             confirmed_inventories: None,
@@ -296,22 +298,13 @@ impl<'a> Context<'a> {
     /// Whether this finding has an open alert. Checks use this for hysteresis, and to keep an alert unchanged
     /// while data is missing.
     pub(crate) fn is_open(&self, finding: &Finding) -> bool {
-        (self.known.open)(finding)
+        (self.open)(finding)
     }
 
     /// Whether a finding can open, change or resolve an alert. Only such a finding needs its details.
     pub(crate) fn concerns_alert(&self, finding: &Finding) -> bool {
         finding.verdict.is_bad() || self.is_open(finding)
     }
-}
-
-/// Lets checks look up the alerts that earlier polls opened.
-#[derive(Clone, Copy)]
-pub(crate) struct KnownAlerts<'a> {
-    /// Looks up the published cause of a finding's alert; `None` if there is none.
-    pub(crate) announced: Announced<'a>,
-    /// Returns whether a finding has an open alert.
-    pub(crate) open: &'a dyn Fn(&Finding) -> bool,
 }
 
 /// Returns the findings about one group. `findings` must be ordered by group key.
@@ -327,11 +320,6 @@ pub(crate) const ROUTE_MISSING: &Check = &meta_104::CHECK;
 /// META_107, which reports streams that are broken on running servers.
 pub(crate) const ASSETS_BROKEN: &Check = &meta_107::CHECK;
 pub(crate) const MESSAGES_LOST: &Check = &meta_109::CHECK;
-
-/// Whether this is the check that shows which peers are offline.
-pub(crate) fn is_about_peers_online(check: &Check) -> bool {
-    check.code == meta_001::CHECK.code
-}
 
 /// Returns the position in `findings` of the first finding about this group that matches the predicate `is`.
 pub(crate) fn position(findings: &[Finding], group: &Name, is: impl Fn(&Finding) -> bool) -> Option<usize> {
@@ -423,12 +411,7 @@ impl Impact {
 /// Counts the online peers of a group. It starts from the leader's peer list, and subtracts the peers that
 /// the findings already consider lost. This keeps the counts consistent with the findings.
 pub(crate) fn impact(group: &GroupView, findings: &[Finding]) -> Impact {
-    impact_of(group, of_group(findings, &group.key).iter())
-}
-
-fn impact_of<'a>(group: &GroupView, own: impl Iterator<Item = &'a Finding>) -> Impact {
-    let of_peers = own.filter(|finding| finding.check == meta_001::CHECK.code);
-    let lost: BTreeMap<PeerId, Verdict> = of_peers
+    let lost: BTreeMap<PeerId, Verdict> = peers_of(of_group(findings, &group.key))
         .filter_map(|finding| Some((finding.peer?, finding)))
         .filter(|(id, finding)| finding.verdict.is_bad() && is_lost(finding, group.peer(*id)))
         // A stuck peer may still vote, so it doesn't prove that the quorum is lost.

@@ -4,6 +4,7 @@
 //! terminal view, and reloads itself.
 
 use crate::base::rejection::Rejection;
+use crate::present::report::json;
 use crate::present::report::words::{CAUSE_LABELS, EVIDENCE_LABELS, VERDICT_LABELS, WITHOUT_LEADER};
 use crate::present::screen::{Size, Viewer};
 use crate::present::status::SystemStatus;
@@ -29,8 +30,7 @@ pub(super) fn text(status: Option<&Arc<SystemStatus>>, rejection: Option<Rejecti
     if let Some(status) = status {
         viewer.take(Arc::clone(status));
     }
-    let lines = viewer.draw(SIZE, now_ns);
-    let mut lines: Vec<String> = lines.iter().map(|line| line.text()).collect();
+    let mut lines: Vec<String> = viewer.draw(SIZE, now_ns).iter().map(|line| line.text()).collect();
     // Drop the footer, which lists the terminal's key bindings.
     lines.pop();
     lines.join("\n").trim_end().to_owned()
@@ -68,8 +68,7 @@ fn display_labels() -> String {
 /// Replaces each `{{name}}` placeholder in a single pass, so that placeholders inside a value aren't
 /// expanded.
 fn fill_template(template: &str, parts: &[(&str, String)]) -> String {
-    let mut page =
-        String::with_capacity(template.len() + parts.iter().map(|(_, text)| text.len()).sum::<usize>());
+    let mut page = String::new();
     let mut rest = template;
     while let Some((before, after)) = rest.split_once("{{") {
         page.push_str(before);
@@ -92,16 +91,7 @@ fn escape_html(text: &str) -> String {
 
 /// Escapes JSON for use in a script, so that nothing in it ends the script or starts a comment.
 fn escape_for_script(json: &str) -> String {
-    let mut text = String::with_capacity(json.len());
-    for character in json.chars() {
-        match character {
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
-                text.push_str(&format!("\\u{:04x}", u32::from(character)));
-            }
-            other => text.push(other),
-        }
-    }
-    text
+    json::escape(json, |character| matches!(character, '<' | '>' | '&' | '\u{2028}' | '\u{2029}'))
 }
 
 #[cfg(test)]

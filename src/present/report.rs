@@ -22,10 +22,12 @@ use super::assessment::Status;
 use super::assessment::{Assessment, reasons};
 use super::assets::AssetOverview;
 use super::text::style;
+use crate::base::code;
 use crate::decide::advice::note_without_a_group;
 use crate::message::EventEpoch;
-pub(crate) use finding::{FindingReport, PeerReport};
-pub(crate) use numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
+use crate::observe::view::EpochFacts;
+pub(crate) use finding::FindingReport;
+pub(crate) use numbers::GroupNumbers;
 
 /// How many findings are printed with details.
 const FINDINGS_MAX: usize = 20;
@@ -40,19 +42,16 @@ pub(crate) struct Report<'a> {
 }
 
 /// The overall verdict, with its findings and statistics.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct CheckReport {
-    /// The overall status, such as OK or CRITICAL.
     pub(crate) status: Status,
     /// The exit code of `metawatch check` for this status.
     pub(crate) code: u8,
-    /// A human-readable one-line summary.
     pub(crate) summary: String,
     /// Why the verdict is unknown, or unknown for some peers or groups; otherwise empty.
     pub(crate) unknown: Vec<String>,
     /// The findings, the worst first.
     pub(crate) findings: Vec<FindingReport>,
-    /// The statistics of each meta group.
     pub(crate) groups: Vec<GroupNumbers>,
     /// Problems of the system that concern no particular peer, such as two servers with the same name.
     pub(crate) warnings: Vec<String>,
@@ -62,26 +61,18 @@ pub(crate) struct CheckReport {
     pub(crate) epoch: Option<EventEpoch>,
     /// How many times the servers were polled.
     pub(crate) epochs: u64,
-    /// The results of each check for each group.
+    /// The same poll with its exact times, for the metrics.
     #[serde(skip)]
-    pub(crate) checks: Vec<CheckNumbers>,
-    /// How long the last epoch took.
-    #[serde(skip)]
-    pub(crate) elapsed: std::time::Duration,
-    /// When the last epoch ended, in nanoseconds since 1970.
-    #[serde(skip)]
-    pub(crate) closed_ns: Option<i64>,
+    pub(crate) facts: Option<EpochFacts>,
 }
 
 impl CheckReport {
     /// Creates a report with all findings of the last epoch. `epochs` is the number of epochs evaluated.
     pub(crate) fn full(assessment: &Assessment<'_>, epochs: u64) -> Self {
-        let chosen = &assessment.step.checks;
-        let checks = assessment.groups.iter().flat_map(|group| CheckNumbers::of_group(group, chosen));
-        Self { checks: checks.collect(), ..Self::from_status(Status::Ok, assessment, epochs) }
+        Self::from_status(Status::Ok, assessment, epochs)
     }
 
-    /// Creates a report that omits both the healthy findings and [`Self::checks`]. For a large system, those
+    /// Creates a report that omits both the healthy findings and [`GroupNumbers::checks`]. For a large system, those
     /// two make up most of a full report.
     pub(crate) fn brief(assessment: &Assessment<'_>, epochs: u64) -> Self {
         Self::from_status(Status::Unknown, assessment, epochs)
@@ -91,19 +82,14 @@ impl CheckReport {
     pub(super) fn from_status(min_status: Status, assessment: &Assessment<'_>, epochs: u64) -> Self {
         let Assessment { step, status, .. } = *assessment;
         let view = &step.view;
-        let mut findings = Vec::new();
-        for group in assessment.ranked().into_iter().filter(|group| group.status >= min_status) {
-            let mut own: Vec<_> =
-                group.assessed_findings().filter(|assessed| assessed.status >= min_status).collect();
-            // List a lost quorum before the missing peers, because a long list of findings is truncated.
-            own.sort_by_cached_key(|assessed| {
-                let name = assessed.finding.peer.map(|id| group.view.label_of(id));
-                (!assessed.is_about_the_group(), name.is_none(), name)
-            });
-            findings.extend(own.into_iter().map(|assessed| FindingReport::new(assessed, group, assessment)));
-        }
-        findings.sort_by_key(|finding| Reverse(finding.status()));
-        let (summary, numbers) = summary::of_system(assessment, &findings, &[]);
+        let own = own_findings(assessment, min_status);
+        let (own_summary, numbers) = summary::of_system(assessment, assessment.own_status, &own, &[]);
+        let findings = with_missed(own, assessment);
+        let summary = match &assessment.missed[..] {
+            [] => own_summary,
+            missed => summary::of_system(assessment, status, &findings, missed).0,
+        };
+        let checks = if min_status == Status::Ok { &step.checks[..] } else { &[] };
         let unconfirmed = assessment.incidents.iter().filter(|alert| assessment.of_alert(alert).is_none());
         let last_known_state = unconfirmed.take(FINDINGS_MAX).map(|alert| reasons::last_known_state(alert));
         Self {
@@ -112,18 +98,20 @@ impl CheckReport {
             summary,
             unknown: assessment.unknown.iter().cloned().chain(last_known_state).collect(),
             findings,
-            groups: assessment.groups.iter().map(GroupNumbers::new).collect(),
+            groups: assessment
+                .groups
+                .iter()
+                .map(|group| GroupNumbers::new(group, assessment, checks))
+                .collect(),
             warnings: view.warnings().cloned().collect(),
             notes: note_without_a_group(view)
                 .into_iter()
                 .chain(view.notes().cloned())
                 .chain(numbers)
                 .collect(),
-            checks: Vec::new(),
             epoch: Some(step.heartbeat.epoch.clone()),
             epochs,
-            elapsed: view.epoch.closed.since(view.epoch.opened),
-            closed_ns: Some(view.epoch.closed.wall_ns()),
+            facts: Some(view.epoch.clone()),
         }
     }
 
@@ -134,31 +122,19 @@ impl CheckReport {
             code: Status::Unknown.code(),
             summary: message.to_owned(),
             unknown: vec![message.to_owned()],
-            findings: Vec::new(),
-            groups: Vec::new(),
-            warnings: Vec::new(),
-            notes: Vec::new(),
-            epoch: None,
-            epochs: 0,
-            checks: Vec::new(),
-            elapsed: std::time::Duration::ZERO,
-            closed_ns: None,
+            ..Self::default()
         }
     }
 
-    /// Adds these connection and authentication flags to the suggested `nats` CLI commands.
+    /// Adds this invocation's connection flags to the suggested commands: `login` for the `nats` CLI, and `own`
+    /// for `metawatch`.
     #[must_use]
-    pub(crate) fn with_login(mut self, flags: &str) -> Self {
-        for finding in &mut self.findings {
-            let advice = std::mem::take(&mut finding.advice);
-            finding.advice = advice.into_iter().map(|advice| advice.with_login(flags)).collect();
+    pub(crate) fn with_flags(mut self, login: &str, own: &str) -> Self {
+        for advice in self.findings.iter_mut().flat_map(|finding| &mut finding.advice) {
+            *advice = advice.clone().with_login(login);
+            advice.add_own_flags(own);
         }
         self
-    }
-
-    /// Adds this invocation's connection flags to the suggested `metawatch` commands.
-    pub(crate) fn add_own_flags(&mut self, flags: &str) {
-        self.findings.iter_mut().flat_map(|it| &mut it.advice).for_each(|advice| advice.add_own_flags(flags));
     }
 
     /// Returns the reasons for an unknown verdict, omitting any reason that the summary already states.
@@ -195,4 +171,36 @@ impl CheckReport {
         self.groups.retain(|group| groups.contains(group.numbers.name.as_str()));
         self
     }
+}
+
+/// Returns the findings whose status is `min_status` or worse, the worst first.
+fn own_findings(assessment: &Assessment<'_>, min_status: Status) -> Vec<FindingReport> {
+    let mut findings = Vec::new();
+    for group in assessment.ranked().into_iter().filter(|group| group.status >= min_status) {
+        let mut own: Vec<_> =
+            group.assessed_findings().filter(|assessed| assessed.status >= min_status).collect();
+        // List a lost quorum before the missing peers, because a long list of findings is truncated.
+        own.sort_by_cached_key(|assessed| {
+            let name = assessed.finding.peer.map(|id| group.view.label_of(id));
+            (!assessed.is_about_the_group(), name.is_none(), name)
+        });
+        findings.extend(own.into_iter().map(|assessed| FindingReport::new(assessed, group, assessment)));
+    }
+    findings.sort_by_key(|finding| Reverse(finding.status()));
+    findings
+}
+
+/// Returns `findings` with the missed alerts in place of those about the same subjects.
+fn with_missed(mut findings: Vec<FindingReport>, assessment: &Assessment<'_>) -> Vec<FindingReport> {
+    findings.retain(|own| {
+        let peer = own.peer.as_ref().map(|peer| peer.id.as_str());
+        !assessment.missed.iter().any(|missed| missed.alert.has_subject(own.check, &own.group, peer))
+    });
+    // An unreachable site (META_101) is listed before other findings with the same status.
+    let rank = |it: &FindingReport| (it.status(), it.check == code::META_101);
+    for finding in assessment.missed.iter().map(|missed| FindingReport::of_missed(missed, assessment)) {
+        let place = findings.iter().take_while(|own| rank(own) >= rank(&finding)).count();
+        findings.insert(place, finding);
+    }
+    findings
 }

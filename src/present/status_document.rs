@@ -12,9 +12,9 @@ use super::report::exposition::{Exposition, Format};
 use super::report::prometheus;
 use super::status::numbers::Numbers;
 use super::status::{SystemStatus, WatcherStatus, metrics};
+use crate::base::code;
 use crate::base::rejection::Rejection;
 use crate::decide::alert::AlertTable;
-use crate::decide::check;
 use crate::message::Severity;
 
 /// The data behind the status page, `/status.json`, `/events` and `/metrics`.
@@ -43,10 +43,8 @@ pub(crate) struct RelayedStatus {
 /// Returns the peers that have a critical META_001 alert. The latest poll's findings are ignored, so that a
 /// standby never reports a planned stop as critical before the active watcher does.
 pub(crate) fn critical_peers(alerts: &AlertTable) -> BTreeSet<(String, String)> {
-    let critical =
-        alerts.active().filter(|alert| alert.severity() == Severity::Critical).map(|alert| &alert.identity);
-    let offline =
-        critical.filter(|about| check::by_code(about.check).is_some_and(check::is_about_peers_online));
+    let critical = alerts.active().filter(|alert| alert.severity() == Severity::Critical);
+    let offline = critical.map(|alert| &alert.identity).filter(|about| about.check == code::META_001);
     offline
         .filter_map(|about| Some((about.group.as_str().to_owned(), about.peer?.as_str().to_owned())))
         .collect()
@@ -106,13 +104,10 @@ impl StatusDocument {
             let help = "Whether the peer has a critical META_001 alert. It is 0 during a planned stop.";
             let mut family = page.gauge("metawatch_meta_peer_critical", help);
             for peer in &seen.peers {
-                let labels = [("domain", peer.domain.as_str()), ("group", &peer.group), ("peer", &peer.id)];
-                family.sample(
-                    &labels,
-                    u8::from(self.critical.contains(&(peer.group.clone(), peer.id.clone()))),
-                );
+                let is_critical = self.critical.contains(&(peer.group.clone(), peer.id.clone()));
+                family.sample(&peer.labels(), u8::from(is_critical));
             }
-            prometheus::of_assets(&mut page, self.assets(), seen.groups.iter().map(|group| &group.numbers));
+            prometheus::of_assets(&mut page, self.assets(), &seen.groups);
         }
         page.into_open_text()
     }

@@ -7,9 +7,9 @@ use serde::Serialize;
 use super::asset_reports::labelled;
 use crate::base::name::{join_some, printable, thousands};
 use crate::decide::asset_text::{counted, describe_asset_counts};
+use crate::decide::impact::InGroup;
 use crate::decide::stop_gate::{
-    AssetQuorum, DivergedStream, DoomedServer, EvidenceKind, GateDecision, RemainingQuorum, RestartLoss,
-    Safety, StopRequest,
+    AssetQuorum, DoomedServer, EvidenceKind, GateDecision, RemainingQuorum, RestartLoss, Safety, StopRequest,
 };
 use crate::present::text::style::{width, wrapped};
 
@@ -81,31 +81,19 @@ impl<'a> StopReport<'a> {
     }
 
     pub(crate) fn text(&self) -> String {
-        let GateDecision {
-            meta,
-            broken_routes,
-            alerts,
-            blocking,
-            interrupted,
-            changing,
-            unknown,
-            ignored,
-            ..
-        } = self.decision;
+        let GateDecision { meta, broken_routes, alerts, unknown, .. } = self.decision;
+        let GateDecision { blocking, changing, interrupted, ignored, .. } = self.decision;
         let mut lines = vec![self.summary.clone()];
         lines.extend(unknown.iter().skip(1).map(|why| format!("  {why}")));
         lines.extend(meta.iter().map(|quorum| {
             format!("  meta group {}: {}", quorum.group, describe_remaining(quorum, "current peer"))
         }));
-        lines.extend(
-            broken_routes
-                .iter()
-                .take(NAMED_MAX)
-                .map(|route| format!("  routes in {}: {}", route.group, route.description())),
-        );
-        lines.extend(
-            alerts.iter().map(|alert| format!("  alert {}: {}", printable(&alert.check), alert.summary())),
-        );
+        for route in broken_routes.iter().take(NAMED_MAX) {
+            lines.push(format!("  routes in {}: {}", route.group, route.description()));
+        }
+        for alert in alerts {
+            lines.push(format!("  alert {}: {}", printable(&alert.check), alert.summary()));
+        }
         let unavailable = if self.servers.is_empty() {
             "Unavailable if a server that hosts them stops"
         } else {
@@ -157,7 +145,7 @@ impl<'a> StopReport<'a> {
     fn caveats(&self) -> [(&str, Vec<String>); 2] {
         let GateDecision { not_checked, diverged, notes, .. } = self.decision;
         let not_checked = not_checked.iter().map(|it| format!("{}: {}", topic(it.what), it.why));
-        let name = |it: &DivergedStream| match self.decision.meta.len() {
+        let name = |it: &InGroup| match self.decision.meta.len() {
             0 | 1 => it.asset.to_string(),
             _ => format!("{} in {}", it.asset, it.group),
         };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::words::shown_or;
 use super::{CheckReport, FINDINGS_MAX, GroupNumbers, Report};
 use crate::base::name::{printable, shortened};
 use crate::publish::event::GROUPS_NAMED_MAX;
@@ -34,7 +35,7 @@ pub(crate) fn render(Report { check: report, assets }: Report<'_>) -> String {
             line(format!("  next: {}{command}", advice.action));
         }
     }
-    if let Some(more) = report.bad().count().checked_sub(FINDINGS_MAX).filter(|more| *more > 0) {
+    if let more @ 1.. = report.bad().count().saturating_sub(FINDINGS_MAX) {
         line(format!("and {more} more findings: see --format json"));
     }
     report.warnings.iter().for_each(|warning| line(format!("warning: {warning}")));
@@ -55,9 +56,9 @@ fn performance_data(report: &CheckReport) -> String {
         Some(named) if fits(&named) => (named, None),
         named => (sums(report), named),
     };
-    if let Some(epoch) = &report.epoch {
+    if let Some(epoch) = &report.facts {
         data.push(format!("servers={};;;0;{}", epoch.heard, epoch.expected));
-        data.push(format!("elapsed={:.3}s", report.elapsed.as_secs_f64()));
+        data.push(format!("elapsed={:.3}s", epoch.closed.since(epoch.opened).as_secs_f64()));
     } else {
         data.push("servers=0".to_owned());
     }
@@ -94,7 +95,7 @@ fn combined(groups: &[GroupNumbers]) -> Vec<String> {
     let sum = |of: fn(&GroupNumbers) -> Option<u64>| groups.iter().map(of).sum::<Option<u64>>();
     let peers = sum(|group| group.numbers.size);
     // Nagios allows `U` only for the value, so an unknown maximum is left empty.
-    let most = peers.map_or_else(String::new, |peers| peers.to_string());
+    let most = shown_or(peers, "");
     vec![
         format!("peers={}", value_or_unknown(peers)),
         format!("online={};;;0;{most}", value_or_unknown(sum(|group| group.numbers.online))),
@@ -112,7 +113,7 @@ fn combined(groups: &[GroupNumbers]) -> Vec<String> {
 
 /// In performance data, `U` is an unknown value.
 fn value_or_unknown(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "U".to_owned(), |value| value.to_string())
+    shown_or(value, "U")
 }
 
 /// Replaces characters that aren't allowed in a performance data label, such as spaces, quotes and `=`.

@@ -1,17 +1,14 @@
 //! The key bindings of `view --watch`.
 
+use std::ops::ControlFlow;
+
 /// A key press that the live view may handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
-    /// A character.
     Char(char),
-    /// One line up.
     Up,
-    /// One line down.
     Down,
-    /// One page up.
     PageUp,
-    /// One page down.
     PageDown,
     /// To the top.
     Home,
@@ -26,10 +23,8 @@ pub(crate) enum Key {
 /// The order of peers and groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Sort {
-    /// The worst first.
     #[default]
     Worst,
-    /// By name.
     Name,
     /// The largest lag first.
     Lag,
@@ -57,41 +52,26 @@ impl Sort {
 /// The display settings that the user can change with keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Controls {
-    /// The sort order.
     pub(crate) sort: Sort,
     /// Whether to hide what is known to be healthy.
     pub(crate) only_problems: bool,
     /// Whether to show every incident with its reasons and advice, even if there is little room.
     pub(crate) details: bool,
-    /// Whether the screen is paused.
     pub(crate) paused: bool,
-    /// Whether the help is shown.
     pub(crate) help: bool,
     /// The first line of the body that is shown.
     pub(crate) scroll: usize,
 }
 
-/// The effect of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reaction {
-    /// The screen has changed.
-    Redraw,
-    /// The key had no effect.
-    Nothing,
-    /// The program should exit.
-    Quit,
-}
-
 impl Controls {
-    /// Handles a key. The body has `extent` lines, of which `room` fit on the screen.
-    pub(crate) fn press(&mut self, key: Key, room: usize, extent: usize) -> Reaction {
-        let before = *self;
+    /// Handles a key, and breaks if the program should exit. The body has `extent` lines, of which `room` fit on the screen.
+    pub(crate) fn press(&mut self, key: Key, room: usize, extent: usize) -> ControlFlow<()> {
         let last = extent.saturating_sub(room);
         // Clamp the scroll position, because the content may have become shorter since the last key press.
         self.scroll = self.scroll.min(last);
         match key {
-            Key::Interrupt | Key::Char('q' | 'Q') => return Reaction::Quit,
-            Key::Escape if !self.help => return Reaction::Quit,
+            Key::Interrupt | Key::Char('q' | 'Q') => return ControlFlow::Break(()),
+            Key::Escape if !self.help => return ControlFlow::Break(()),
             Key::Escape | Key::Char('?' | 'h') => {
                 self.help = !self.help;
                 self.scroll = 0;
@@ -114,6 +94,6 @@ impl Controls {
             Key::End | Key::Char('G') => self.scroll = last,
             Key::Char(_) => {}
         }
-        if *self == before { Reaction::Nothing } else { Reaction::Redraw }
+        ControlFlow::Continue(())
     }
 }

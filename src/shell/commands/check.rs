@@ -95,8 +95,8 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
         CheckFormat::Json => json::document(&result, out.is_terminal)?,
         CheckFormat::Prometheus => prometheus::render(result),
         CheckFormat::Text => match screen {
-            Some(columns) => folded(&text::render_with_names(result, style, &names), columns),
-            None => text::render(result, style),
+            Some(columns) => folded(&text::render(result, style, &names), columns),
+            None => text::render(result, style, &ShortNames::default()),
         },
     };
     match &args.outfile {
