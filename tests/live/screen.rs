@@ -23,8 +23,13 @@ struct Terminal {
 
 impl Terminal {
     fn start(cluster: &Cluster, columns: u16, rows: u16) -> Self {
+        Self::start_with(&[BINARY], cluster, columns, rows)
+    }
+
+    fn start_with(program: &[&str], cluster: &Cluster, columns: u16, rows: u16) -> Self {
         let (columns_text, rows_text, servers) = (columns.to_string(), rows.to_string(), cluster.urls());
-        let arguments = [&columns_text, &rows_text, BINARY, "view", "--watch", "--interval", "500ms"];
+        let arguments =
+            [&[&*columns_text, &rows_text], program, &["view", "--watch", "--interval", "500ms"]].concat();
         let variables = [
             ("NATS_URL", &*servers),
             ("NATS_USER", "admin"),
@@ -184,6 +189,18 @@ async fn redraws_on_resize_and_exits_on_hangup() {
     let ended = terminal.helper.send(json!(["end", 10])).await;
     // After a hangup, the exit code doesn't matter, as long as it isn't from a signal or a panic.
     assert!(matches!(ended.as_i64(), Some(0 | 1)), "without a terminal it ends: {ended}");
+    terminal.helper.end().await;
+}
+
+/// A process in another session gets no SIGHUP, so it only notices that it cannot write.
+#[tokio::test]
+async fn exits_cleanly_when_terminal_closes_without_signal() {
+    let cluster = three().await;
+    let detached = ["sh", "-c", r#"trap '' HUP; exec setsid --wait "$@""#, "sh", BINARY];
+    let mut terminal = Terminal::start_with(&detached, &cluster, 80, 24);
+    terminal.expect(&["q quit"]).await;
+    terminal.helper.send(json!(["hangup"])).await;
+    assert_eq!(terminal.helper.send(json!(["end", 20])).await, 0);
     terminal.helper.end().await;
 }
 

@@ -101,8 +101,10 @@ impl Terminal {
     /// Restores the terminal.
     pub(super) async fn leave(self) {
         drop(self.frames);
-        // If the terminal is blocked, stop waiting and leave it unrestored.
-        drop(timeout(LEAVE_MAX, self.ended).await);
+        if !self.ended.is_terminated() {
+            // If the terminal is blocked, stop waiting and leave it unrestored.
+            drop(timeout(LEAVE_MAX, self.ended).await);
+        }
     }
 }
 
