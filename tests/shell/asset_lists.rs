@@ -13,9 +13,11 @@ use crate::shell::nats::connect::{Retry, connect};
 /// Publishes to the watchers, and lists the server's streams at once. Returns why that failed.
 async fn failure_with(permissions: &str) -> String {
     let user = format!("{{ user: u, password: p, permissions {{ {permissions} }} }}");
-    let server = Server::with(&format!("accounts {{ SYS {{ users: [{user}] }} }}\nsystem_account: SYS")).await;
+    let server =
+        Server::with(&format!("accounts {{ SYS {{ users: [{user}] }} }}\nsystem_account: SYS")).await;
     let url = format!("nats://u:p@127.0.0.1:{}", server.port);
-    let flags = ConnectFlags { server: Some(url.into()), inbox_prefix: Some("_IN".into()), ..Default::default() };
+    let flags =
+        ConnectFlags { server: Some(url.into()), inbox_prefix: Some("_IN".into()), ..Default::default() };
     let link = connect(&ConnectConfig::resolve(&flags, &Env::default()).unwrap(), Retry::Once).await.unwrap();
     let info = link.client.server_info();
     let target = TargetServer {
@@ -31,7 +33,11 @@ async fn failure_with(permissions: &str) -> String {
     };
     link.client.publish("metawatch.watcher.inventory", "0".into()).await.unwrap();
     let mut lister = AssetLister { link, reply_timeout: Duration::from_secs(30) };
-    lister.collect(AssetSnapshot::new(Stamp::new(0, 0)), &[target], ListDetail::Streams).await.failures.concat()
+    lister
+        .collect(AssetSnapshot::new(Stamp::new(0, 0)), &[target], ListDetail::Streams)
+        .await
+        .failures
+        .concat()
 }
 
 #[tokio::test]

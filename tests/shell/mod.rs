@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod asset_lists;
 mod connect;
 mod delivery;
 mod http;

@@ -45,7 +45,7 @@ pub(crate) struct TargetServer {
     pub(crate) cluster: Name,
     /// The key of the server's meta group.
     pub(crate) group: Name,
-    domain: Name,
+    pub(crate) domain: Name,
     pub(crate) version: Name,
     /// The server's stream and consumer counts in the last epoch.
     pub(crate) totals: Option<(u64, u64)>,

@@ -42,15 +42,15 @@ const ASSET_BYTES: u64 = 1_000;
 const UNCOMPRESSED_MAX: u64 = 8;
 
 /// The connection on which streams and consumers are listed.
-pub(super) struct AssetLister {
-    pub(super) link: Link,
+pub(crate) struct AssetLister {
+    pub(crate) link: Link,
     /// How long to wait for each reply.
-    pub(super) reply_timeout: Duration,
+    pub(crate) reply_timeout: Duration,
 }
 
 impl AssetLister {
     /// Requests each target server's list of streams and consumers, and adds it to `snapshot`.
-    pub(super) async fn collect(
+    pub(crate) async fn collect(
         &mut self,
         mut snapshot: AssetSnapshot,
         targets: &[TargetServer],
@@ -107,7 +107,7 @@ impl AssetLister {
             let replies = tokio::select! {
                 biased;
                 replies = join_all(requests) => replies,
-                why = self.connection_failure(|denied| denied == PING_JSZ) => targets.iter().map(|_| Err(why.clone())).collect(),
+                why = self.connection_failure(PING_JSZ) => targets.iter().map(|_| Err(why.clone())).collect(),
             };
             let has_failed = replies.iter().any(Result::is_err);
             targets.iter().zip(replies).for_each(|(target, reply)| sample.add(target, detail, reply));
@@ -209,18 +209,20 @@ impl AssetLister {
         let requests = stream::iter(payloads)
             .map(|payload| send_request(&client, subject, payload, run, true, reply_timeout));
         let replies = requests.buffered(CONCURRENCY).try_collect();
-        // Ignore denials of other `$SYS` subjects, which may be late errors from an earlier request.
-        let concerns_us = |denied: &str| denied == subject || !denied.starts_with("$SYS.");
         tokio::select! {
             biased;
             replies = replies => replies,
-            why = self.connection_failure(concerns_us) => Err(why),
+            why = self.connection_failure(subject) => Err(why),
         }
     }
 
-    /// Waits for a disconnect or a relevant permission denial, after which no reply will come. Returns the
-    /// reason.
-    async fn connection_failure(&mut self, concerns_us: impl Fn(&str) -> bool) -> String {
+    /// Waits for a disconnect, or for a denial of the `request` subject or of an inbox, after which no reply will come.
+    /// Returns the reason. Other denials are ignored, because they are late errors from an earlier request.
+    async fn connection_failure(&mut self, request: &str) -> String {
+        let inbox = self.link.client.new_inbox();
+        let inboxes = inbox.rsplit_once('.').map(|(prefix, _)| prefix);
+        let concerns_us =
+            |denied: &str| denied == request || denied.rsplit_once('.').map(|(prefix, _)| prefix) == inboxes;
         loop {
             match self.link.events.recv().await {
                 Some(LinkEvent::PermissionDenied { subject, .. }) if concerns_us(&subject) => {

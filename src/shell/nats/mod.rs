@@ -2,7 +2,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod ask_watcher;
-mod asset_snapshot;
+pub(crate) mod asset_snapshot;
 pub(crate) mod collect;
 pub(crate) mod config;
 pub(crate) mod connect;
