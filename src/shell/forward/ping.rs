@@ -35,7 +35,7 @@ impl PingService {
     }
 
     /// Sends one ping. It is a GET, because older versions of Uptime Kuma accept nothing else.
-    /// healthchecks.io, Dead Man's Snitch, Opsgenie and Grafana OnCall accept GET too.
+    /// healthchecks.io, Dead Man's Snitch, Opsgenie and Grafana IRM accept GET too.
     pub(super) async fn ping(self) -> Result<(), String> {
         let response = self.client.get(self.url).send().await.map_err(describe_error)?;
         outcome(response.status().as_u16(), &read_beginning(response).await)
