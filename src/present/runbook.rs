@@ -1,6 +1,8 @@
 //! The runbook and the procedures from the manual, as text for a terminal.
 //!
-//! An entry begins with `## CODE: title`. Below it, `### cause, cause` begins the section about those causes.
+//! An entry begins with `## CODE: title`, or `## CODE, CODE: title` if it has several names. Below it,
+//! `### cause, cause` begins the section about those causes. A short entry is a table row instead:
+//! `| CODE: title | meaning | action |`.
 //! If an entry names one of our Prometheus alerts between backticks, it documents that alert too.
 
 mod markdown;
@@ -21,7 +23,11 @@ const PARTS: [&str; 5] = [ACTION, "Diagnosis", "Caution", "Steps", "Background"]
 pub(crate) struct RunbookEntry {
     pub(crate) code: &'static str,
     pub(crate) title: &'static str,
+    /// The heading above the entry, which is not its own if the entry is a table row.
+    heading: &'static str,
     body: &'static str,
+    /// The last cell of an entry that is a table row.
+    row_action: Option<&'static str>,
 }
 
 /// Returns the alerts and then the procedures, in the order of the manual.
@@ -30,11 +36,22 @@ pub(crate) fn entries() -> impl Iterator<Item = RunbookEntry> {
 }
 
 fn entries_in(page: &'static str) -> impl Iterator<Item = RunbookEntry> {
-    page.split("\n## ").skip(1).filter_map(|section| {
-        let (heading, body) = section.split_once('\n')?;
-        let (code, title) = heading.trim_end().split_once(": ")?;
-        Some(RunbookEntry { code, title, body })
+    let sections = page.split("\n## ").skip(1).filter_map(|section| section.split_once('\n'));
+    sections.flat_map(|(heading, body)| -> Vec<_> {
+        let heading = heading.trim_end();
+        match heading.split_once(": ") {
+            Some((codes, title)) => names_in(codes)
+                .map(|code| RunbookEntry { code, title, heading, body, row_action: None })
+                .collect(),
+            None => body.lines().filter_map(|row| entry_in_row(heading, row)).collect(),
+        }
     })
+}
+
+fn entry_in_row(heading: &'static str, row: &'static str) -> Option<RunbookEntry> {
+    let mut cells = row.strip_prefix('|')?.split('|').map(str::trim);
+    let (code, title) = cells.next()?.split_once(": ")?;
+    Some(RunbookEntry { code, title, heading, body: cells.next()?, row_action: Some(cells.next()?) })
 }
 
 impl RunbookEntry {
@@ -50,7 +67,7 @@ impl RunbookEntry {
 
     /// Returns the causes that have a section of their own.
     pub(crate) fn causes(&self) -> impl Iterator<Item = &'static str> {
-        self.sections().flat_map(|(heading, _)| causes_in(heading))
+        self.sections().flat_map(|(heading, _)| names_in(heading))
     }
 
     /// Whether `metawatch explain CODE CAUSE` accepts `cause` for this entry. An entry without per-cause
@@ -73,7 +90,7 @@ impl RunbookEntry {
             )
         };
         let general = self.body.split("\n### ").next().unwrap_or_default();
-        let section = self.sections().find(|(heading, _)| causes_in(heading).any(|own| Some(own) == cause));
+        let section = self.sections().find(|(heading, _)| names_in(heading).any(|own| Some(own) == cause));
         let mut blocks = vec![block(&format!("{}: {}", self.code, self.title), until_next_part(general))];
         blocks.extend(match section {
             Some((heading, text)) => {
@@ -85,7 +102,11 @@ impl RunbookEntry {
             let specific = section.and_then(|(_, text)| part(text, label));
             // If there are per-cause sections, omit the general Action text, which only refers the reader to
             // them.
-            let general = part(general, label).filter(|_| label != ACTION || self.causes().next().is_none());
+            let general = match label {
+                ACTION if self.causes().next().is_some() => None,
+                ACTION => self.row_action.or_else(|| part(general, label)),
+                _ => part(general, label),
+            };
             let texts: Vec<&str> = specific.into_iter().chain(general).collect();
             if !texts.is_empty() {
                 blocks.push(block(label, &texts.join("\n\n")));
@@ -115,15 +136,15 @@ impl RunbookEntry {
     /// Converts a link anchor into the arguments of `metawatch explain`. Returns `None` if the anchor is
     /// outside this entry.
     fn topic_at(&self, anchor: &str) -> Option<String> {
-        if markdown::anchor(&format!("{}: {}", self.code, self.title)) == anchor {
+        if self.row_action.is_none() && markdown::anchor(self.heading) == anchor {
             return Some(self.code.to_owned());
         }
         let (heading, _) = self.sections().find(|(heading, _)| markdown::anchor(heading) == anchor)?;
-        Some(format!("{} {}", self.code, causes_in(heading).next()?))
+        Some(format!("{} {}", self.code, names_in(heading).next()?))
     }
 }
 
-fn causes_in(heading: &str) -> impl Iterator<Item = &str> {
+fn names_in(heading: &str) -> impl Iterator<Item = &str> {
     heading.split(',').map(str::trim)
 }
 
@@ -169,32 +190,39 @@ mod tests {
             assert_eq!(entries().filter(|entry| entry.code == code).count(), 1, "{code}");
         }
         for check in CHECKS {
-            let row = ALERTS.lines().find(|line| line.starts_with(&format!("| [{}]", check.code))).unwrap();
-            assert_eq!(row.contains("| yes |"), check.usual, "{row}");
+            let is_listed = ALERTS.lines().any(|line| line.starts_with(&format!("| [{}]", check.code)));
+            assert_eq!(is_listed, check.usual, "{}", check.code);
         }
         let headings = [ALERTS, PROCEDURES].into_iter().flat_map(str::lines);
-        let headings = headings.filter(|line| line.starts_with("## ") && *line != "## Checks");
-        assert_eq!(entries().count(), headings.count(), "a heading is not `CODE: title`");
+        for heading in headings.filter_map(|line| line.strip_prefix("## ")) {
+            let has_entry = entries().any(|entry| entry.heading == heading);
+            assert!(has_entry || heading == "Checks", "`{heading}` is not `CODE: title`");
+        }
     }
 
     #[test]
     fn alert_entries_start_with_action() {
         for entry in entries_in(ALERTS) {
-            let general = entry.body.split("\n### ").next().unwrap();
-            assert_eq!(labels(general), PARTS[..3], "{}", entry.code);
-            for (heading, section) in entry.sections() {
-                assert!([&PARTS[..2], &PARTS[..3]].contains(&&labels(section)[..]), "{heading}");
+            let texts = entry.body.split("\n### ").filter(|_| entry.row_action.is_none());
+            for found in texts.map(labels) {
+                let in_order: Vec<_> =
+                    PARTS[..3].iter().copied().filter(|part| found.contains(part)).collect();
+                assert!(found.first() == Some(&ACTION) && found == in_order, "{}: {found:?}", entry.code);
             }
             for (cause, text) in printed(entry) {
                 let first =
                     if cause.is_none() && entry.causes().next().is_some() { "Causes" } else { ACTION };
-                let at = |label| text.lines().position(|line| line == label).unwrap();
-                assert!(
-                    at(first) < 12 && at(first) < at("Diagnosis") && at("Diagnosis") < at("Caution"),
-                    "{text}"
-                );
+                assert!(text.lines().take(12).any(|line| line == first), "{text}");
             }
         }
+    }
+
+    /// A reader who is sent into the middle of a procedure misses the warnings before that step.
+    #[test]
+    fn links_lead_to_whole_procedures() {
+        let jump = regex::Regex::new(r"(?i)\[[^\]]*\bsteps? \d[^\]]*\]\(|steps? \d+ there").unwrap();
+        let jumps: Vec<_> = [ALERTS, PROCEDURES].iter().flat_map(|text| jump.find_iter(text)).collect();
+        assert!(jumps.is_empty(), "{jumps:#?}");
     }
 
     #[test]
@@ -253,7 +281,7 @@ mod tests {
     fn runbook_says_which_checks_are_optional() {
         for check in CHECKS {
             let entry = entries().find(|entry| entry.code == check.code).unwrap();
-            assert_eq!(entry.body.contains(" is optional"), !check.usual, "{}", check.code);
+            assert_eq!(entry.heading == "Optional checks", !check.usual, "{}", check.code);
         }
     }
 }

@@ -78,7 +78,11 @@ fn cited_explain_topics_exist() {
     for found in named.captures_iter(&text) {
         let words: Vec<&str> = found[1].trim_end_matches('`').split(' ').collect();
         let is_procedure = words[0].starts_with(char::is_lowercase);
-        let part = if is_procedure { "\nSteps\n" } else { "\nDiagnosis\n" };
+        let part = match words[..] {
+            _ if is_procedure => "\nSteps\n",
+            ["META_001"] => "\nCauses\n",
+            _ => "\nAction\n",
+        };
         check(&[&["explain"], &words[..]].concat(), "", 0, &[words[0], part], &[]);
     }
 }
@@ -141,10 +145,16 @@ fn explain_accepts_topics_of_earlier_releases() {
 /// could discard the replica with the most messages.
 #[test]
 fn procedures_warn_of_differing_replicas() {
-    for entry in ["evacuate", "rebuild", "remove", "scale-down", "stale-voters"] {
-        let printed = check(&["explain", entry], "", 0, &[], &[]).out;
-        let text = printed.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(text.contains("differ, stop here") && text.contains("explain differing"), "{printed}");
+    let text = |entry| {
+        check(&["explain", entry], "", 0, &[], &[]).out.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    for text in ["evacuate", "remove", "scale-down"].map(text) {
+        assert!(text.contains("differ, stop here") && text.contains("explain rebuild"), "{text}");
+    }
+    for text in ["rebuild", "differing", "stale-voters"].map(text) {
+        let at = |words| text.find(words).unwrap_or_else(|| panic!("{words} is missing:\n{text}"));
+        assert!(at("the server with the most messages") < at("Make s1 the stream's leader"));
+        assert!(at("Make s1 the stream's leader") < at("sudo mv").min(at("--replicas 1")));
     }
 }
 
@@ -152,7 +162,8 @@ fn procedures_warn_of_differing_replicas() {
 fn explain_covers_prometheus_alerts() {
     let rules = check(&["example", "metawatch.rules.yml"], "", 0, &["- alert: "], &[]).out;
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
-        check(&["explain", alert], "", 0, &[alert, "\nDiagnosis\n"], &[]);
+        let printed = check(&["explain", alert], "", 0, &[alert], &[]).out;
+        assert!(printed.contains("\nAction\n") || printed.contains("\nCauses\n"), "{printed}");
     }
     check(&["explain", "metawatchpeeroffline", "crashed"], "", 0, &["META_001: ", "Cause: crashed"], &[]);
     check(&["explain", "MetawatchQuorumLost"], "", 0, &["META_006: "], &[]);

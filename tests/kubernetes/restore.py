@@ -1,4 +1,4 @@
-"""The `kubectl` commands of the procedures `pod-restore` and `meta-log`. The recipes have the broken disks."""
+"""The `kubectl` commands of the procedures `pod-restore`, `meta-log` and `volume-pod`."""
 
 import asyncio
 import functools
@@ -51,7 +51,7 @@ async def create_claim(site):
 
 async def copy_a_stopped_store(site):
     """All servers stop despite the guard, and a store is copied and moved aside without them."""
-    stop, mount, copy, move = commands_of("meta-log")
+    (stop,), (mount, copy, move) = commands_of("meta-log"), commands_of("volume-pod")
     volume = site.folder / SERVER
     await create_claim(site)
     await site.install_guard()

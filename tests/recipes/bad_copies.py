@@ -119,7 +119,7 @@ async def in_pod(operator: Operator, commands: str, server: str = "s3", fault: s
 async def restore_with_bad_archives(operator: Operator) -> None:
     """`pod-restore` must leave the store unchanged if an archive is cut off, or lacks a stream or its messages."""
     servers = operator.servers
-    first = block("write-error", "kubectl exec")
+    first = block("copy-store", "kubectl exec")
     last, save, replace = (block("pod-restore", text) for text in ("> s3-last", "> s3-disk", "rm -r"))
     checksums = "find s3/jetstream -type f -exec sha256sum {} + | sort"
 
@@ -157,7 +157,7 @@ async def restore_with_bad_archives(operator: Operator) -> None:
 async def restore_every_pod(operator: Operator) -> None:
     """The latest messages of the R3 streams are only in the copies, so step 5 must accept each of them."""
     servers, broken = operator.servers, list(ALL)
-    first = block("write-error", "kubectl exec")
+    first = block("copy-store", "kubectl exec")
     last, save, replace = (block("pod-restore", text) for text in ("> s3-last", "> s3-disk", "rm -r"))
 
     async def run(commands: str, server: str) -> None:

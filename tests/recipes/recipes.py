@@ -1,4 +1,4 @@
-"""The recipes of the runbook and of docs/retiring.md that stop a server or change a stream, step by step."""
+"""The recipes of the runbook and the procedures that stop a server or change a stream, step by step."""
 
 import asyncio
 import contextlib
@@ -16,6 +16,7 @@ from typing import Any
 
 import nats
 from application import ARCHIVED, ARCHIVES, Application, Stream
+from manual import text_of
 from servers import TIMEOUT, Failed, Servers, until
 
 ALL = ("s1", "s2", "s3")
@@ -495,8 +496,7 @@ async def recover_from_an_empty_group(operator: Operator) -> None:
 
 def rebuild_command(start: str, account: str, stream: str) -> str:
     """Returns a command of the `rebuild` procedure, filled in as an operator would."""
-    manual = (Path(__file__).parents[2] / "docs/procedures.md").read_text()
-    command = re.findall(f"{start} [^&\n]*", manual.split("## rebuild:")[1])[0]
+    command = re.findall(f"{start} [^&\n]*", text_of("rebuild"))[0]
     values = {"STORE_DIR": "s3", "BACKUP_DIR": ".", "ACCOUNT": account, "NAME": stream}
     return re.sub("|".join(values), lambda found: values[found[0]], command)
 

@@ -169,6 +169,7 @@ async def rejoin(operator: Operator, fault: Step) -> None:
     async with publishing_on_s3(operator) as acknowledged:
         await remove(operator, fault)
         deleted = {name for name in r1_streams if not has_copy(operator, name)}
+        await servers.run(block("rejoin", "FILE.off", **values))
         await servers.run(block("rejoin", "kill -KILL", **values))
         await servers.processes.pop("s3").wait()
     if deleted:

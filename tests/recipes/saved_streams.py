@@ -35,9 +35,11 @@ async def publish_again(application: Application, saved: dict[str, Any]) -> None
 async def reader(operator: Operator, stream: str, saved: str, is_backup: bool = False) -> AsyncIterator[Application]:
     """Loads a stream's directory or backup into a standalone server, and connects to that."""
     servers = operator.servers
-    commands = block("late-restore", "nats-server", NAME=stream, SAVED=saved).replace("127.0.0.1", HOST)
+    commands = block("load-copy", "nats-server").replace("127.0.0.1", HOST)
     if is_backup:
-        commands = "\n".join([*commands.splitlines()[:3], f"reader backup restore stream {saved} --replicas 1"])
+        commands += f"reader backup restore stream {saved} --replicas 1"
+    else:
+        commands += block("load-copy", "SAVED", NAME=stream, SAVED=saved)
     script = shlex.quote(f"{commands}\nstatus=$?; echo $! > reader.pid; exit $status")
     try:
         await servers.run(f'PATH="{servers.binary.parent}:$PATH" bash -c {script} >> reader.log 2>&1', "app")

@@ -162,8 +162,7 @@ fn for_outage(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
                  streams when it starts under a new name",
             ),
             instruct(
-                "to change a name later, add a new server and retire the old one. See \"Retiring a server\" \
-                 in the manual",
+                "to change a name later, add a new server and retire the old one. See `metawatch explain remove`",
             ),
             do_not_remove_peers(),
             instruct(
