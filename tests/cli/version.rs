@@ -24,13 +24,13 @@ fn image_tags_match_version() {
     assert_eq!(matches(&["docs", "examples"], r"metawatch:(\d+\.\d+\.\d+)"), [VERSION.to_owned()].into());
 }
 
-/// Between releases, an "Unreleased" section may come first.
+/// Between releases, a section such as "2.0.0 (unreleased)" may come first.
 #[test]
 fn changelog_begins_with_version() {
     let changelog =
         std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("CHANGELOG.md")).unwrap();
     let mut headings = changelog.lines().filter_map(|line| line.strip_prefix("## "));
-    assert_eq!(headings.find(|heading| *heading != "Unreleased"), Some(VERSION));
+    assert_eq!(headings.find(|heading| !heading.ends_with(" (unreleased)")), Some(VERSION));
 }
 
 #[test]
