@@ -36,7 +36,6 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("for _ in 1 2 3", "the tests of the service run this script"),
     ("[ \"$code\" = 0 ]", "ends that script"),
     ("nats context add", "needs the nats CLI; the context that it writes is written here"),
-    ("nats auth nkey ", "needs the nats CLI; the tests of authentication connect with an NKey"),
     ("nats-server -t", "the tests of the recipes follow these steps on servers of their own"),
     ("nats-server --signal", "belongs to the same steps"),
     ("ps -ww ", "belongs to the same steps"),

@@ -49,13 +49,17 @@ fn watcher() -> ConnectOptions {
     password("metawatch", "change-me")
 }
 
-/// Returns the server configurations in docs/permissions.md.
-fn blocks() -> impl Iterator<Item = &'static str> {
+fn manual() -> &'static str {
     // Read at run time, so that a change to the manual rebuilds no test.
     static MANUAL: LazyLock<String> = LazyLock::new(|| {
         fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/permissions.md")).unwrap()
     });
-    MANUAL.split("```").filter_map(|block| block.strip_prefix("text\n"))
+    MANUAL.as_str()
+}
+
+/// Returns the server configurations in docs/permissions.md.
+fn blocks() -> impl Iterator<Item = &'static str> {
+    manual().split("```").filter_map(|block| block.strip_prefix("text\n"))
 }
 
 /// Returns the manual's configuration for a server that joins a cluster only to give metawatch access, with

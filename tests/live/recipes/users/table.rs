@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::{blocks, extra_server, password, request_until_ok, watcher};
+use super::{blocks, extra_server, manual, password, request_until_ok, watcher};
 use crate::cluster::LONG;
 use crate::cluster::binary::nats_server;
 use crate::cluster::process::{Process, Reaper, free_port};
@@ -192,9 +192,32 @@ impl Server {
     }
 }
 
+/// Returns a complete configuration before and after each edit in the manual's tables. Each example begins
+/// with the first cell of its row, and must agree with the settings in that row and its need for a restart.
+fn edits() -> Vec<(&'static str, &'static str)> {
+    let examples = include_str!("../../../data/permission-edits.txt");
+    for row in manual().lines().filter(|line| line.contains(" | Reload") || line.contains(" | Restart")) {
+        let has_example = examples.lines().any(|line| line.starts_with('|') && row.starts_with(line));
+        assert!(has_example, "no example for {row}");
+    }
+    let mut found = Vec::new();
+    for example in examples.split("\n\n") {
+        let (first_cell, example) = example.split_once('\n').unwrap();
+        let row = manual().lines().find_map(|line| line.strip_prefix(first_cell)).expect(first_cell);
+        let (before, after) = example.split_at(example.find("# after").unwrap());
+        for setting in row.split('`').skip(1).step_by(2).filter(|code| code.contains([':', '{'])) {
+            assert!(after.contains(setting), "{setting} is not in {after}");
+        }
+        assert!(!row.contains("account line") || after.contains(FIRST_USER), "{row}");
+        assert_eq!(row.contains(" | Restart"), after.contains("with a restart"), "{row}");
+        found.push((before, after));
+    }
+    found
+}
+
 #[tokio::test]
 async fn adding_metawatch_user_keeps_clients_and_streams() {
-    let rows: Vec<_> = blocks().filter_map(|block| Some(block.split_at(block.find("# after")?))).collect();
+    let rows = edits();
     assert_eq!(rows.len(), 11);
     for version in VERSIONS {
         for &(before, after) in &rows {
