@@ -202,7 +202,10 @@ fn helm_values_keep_existing_nats_chart_settings() {
 /// must not apply a file that it has only just created, before the reader could edit it.
 #[test]
 fn kubernetes_guide_blocks_are_safe_to_paste() {
-    let guide = shipped("../../docs/kubernetes.md");
+    let changelog = shipped("../../CHANGELOG.md");
+    let migration = changelog.split("\n#").filter(|section| section.contains("```sh\nkubectl "));
+    let mut guide = shipped("../../docs/kubernetes.md");
+    guide.extend(migration);
     let created = Regex::new(r"> (\S+)").unwrap();
     let blocks: Vec<&str> =
         guide.split("```sh\n").skip(1).filter_map(|rest| rest.split("\n```").next()).collect();

@@ -9,6 +9,7 @@ import yaml
 from cluster import CHART
 
 GUIDE = pathlib.Path(__file__).parents[2] / "docs/kubernetes.md"
+CHANGELOG = GUIDE.parents[1] / "CHANGELOG.md"
 SIDECARS, DEPLOYMENT, SWITCH = "Sidecars in the NATS chart", "Watchers without sidecars", "Switching from sidecars"
 UPGRADE = "Upgrading from a Deployment"
 OWN_VALUES = "own-values.yaml"
@@ -23,8 +24,9 @@ metawatch() { "$program" "$@"; }
 
 
 def section(heading):
-    """Returns the text under the heading that begins with these words."""
-    return GUIDE.read_text().split(f"# {heading}")[1].split("\n#")[0]
+    """Returns the text under the heading that begins with these words. The changelog has the upgrade."""
+    document = CHANGELOG if heading == UPGRADE else GUIDE
+    return document.read_text().split(f"# {heading}")[1].split("\n#")[0]
 
 
 def steps(heading):
@@ -79,9 +81,10 @@ def delete_pod_template(site):
 
 
 async def add_only_the_user(site):
-    step = re.search(r"in their step (\d) delete `podTemplate`", section(DEPLOYMENT))
-    assert step, "the guide must say when to shorten the values file"
-    await follow(site, SIDECARS, {int(step[1]): delete_pod_template})
+    told = "delete `podTemplate` and everything below it before you apply the file"
+    assert told in section(DEPLOYMENT), "the guide must say when to shorten the values file"
+    (apply,) = [number for number, step in enumerate(steps(SIDECARS)) if step.startswith(f"{number}. Apply")]
+    await follow(site, SIDECARS, {apply: delete_pod_template})
 
 
 async def install_guard(site):

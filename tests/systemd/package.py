@@ -173,7 +173,7 @@ def the_archive_installs_by_hand(site):
 
 def the_package_takes_over_from_an_installation_by_hand(site):
     files, settings = state(site), site.machine.file(SETTINGS).read_text()
-    site.type(commands("Upgrade")[0])
+    site.type(commands("Switching to the Debian package", "CHANGELOG.md")[0])
     healthy(site)
     assert site.machine.run(f"readlink /proc/{show(site, 'metawatch', 'MainPID')}/exe") == "/usr/bin/metawatch"
     assert site.machine.file(SETTINGS).read_text() == settings and set(files.split()) <= set(state(site).split())

@@ -35,9 +35,9 @@ cluster {{ name: prod, listen: {HOSTS[name]}:6222, routes: [{routes}] }}
 {accounts}"""
 
 
-def commands(heading):
+def commands(heading, document="docs/install.md"):
     """Returns the blocks of commands under a heading of the manual."""
-    section = (REPOSITORY / "docs/install.md").read_text().split(f"# {heading}\n")[1].split("\n#")[0]
+    section = (REPOSITORY / document).read_text().split(f"# {heading}\n")[1].split("\n#")[0]
     return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
 
 
