@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use smol_str::SmolStr;
@@ -28,7 +29,8 @@ pub(crate) const PEER_ID_BYTES_MAX: usize = 16;
 /// [`Self::is_valid`] checks whether they are well-formed.
 ///
 /// Source: nats-server 2.9 to 2.15, `server/events.go` and `server/raft.go` (`getHash`, `idLen`).
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, JsonSchema)]
+#[schemars(inline, with = "String", description = "")]
 pub(crate) struct PeerId([u8; PEER_ID_BYTES_MAX]);
 
 impl PeerId {
@@ -127,7 +129,8 @@ impl<'de> Deserialize<'de> for PeerId {
 /// A longer name is truncated and ends in the hash of the whole name, so that two different names stay
 /// different. Cloning allocates nothing: names of up to 23 bytes are stored in the value itself, longer ones
 /// are shared.
-#[derive(Clone, Eq, Default)]
+#[derive(Clone, Eq, Default, JsonSchema)]
+#[schemars(inline, with = "String", description = "")]
 pub(crate) struct Name(SmolStr);
 
 /// Every poll compares each server ID with several clones of itself. Checking the address first avoids

@@ -1,11 +1,13 @@
 //! Detects servers that respond but reject our credentials, so that an expired JWT is not mistaken for an
 //! outage.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Whether all servers or only some reject our credentials. This applies only if no server accepts them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Whether all servers or only some reject the watcher's credentials, while none accepts them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
+#[schemars(transform = crate::message::allow_later_values)]
 pub enum Rejection {
     /// Every server that is expected to respond rejects the credentials.
     #[serde(rename = "by_all")]

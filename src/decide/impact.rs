@@ -11,6 +11,7 @@ mod unresponsive;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::asset_text::{describe_asset_counts, describe_condition};
@@ -37,13 +38,13 @@ const WORST_MAX: usize = 5;
 /// number of names, and the maximum length of each name in bytes.
 const LOSSES_NAMED: (usize, usize) = (3, 80);
 
-/// Selects assets by account, stream or both; by default, all of them. This is the JSON payload of a request
-/// on `<prefix>.impact`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+/// Selects streams and their consumers by account, stream or both. An empty request selects all of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AssetFilter {
     /// The account's ID or name.
     account: Option<String>,
+    /// The name of the stream.
     stream: Option<String>,
 }
 
@@ -54,11 +55,13 @@ impl AssetFilter {
     }
 }
 
-/// A stream or consumer with the key of its meta group, for a list that covers several groups.
-#[derive(Clone, Debug, Serialize)]
+/// A stream or consumer with the name of its meta group.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[schemars(rename = "{T}InGroup")]
 pub(crate) struct InGroup<T = AffectedAsset> {
     #[serde(flatten)]
     pub(crate) asset: T,
+    /// The name of the meta group, such as `default`.
     pub(crate) group: Name,
 }
 

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::base::name::{printable, thousands};
@@ -10,17 +11,19 @@ use crate::observe::inventory::{Doubt, Inventory, LostStream};
 use crate::observe::view::GroupView;
 
 /// A stream that has lost messages or is gone, or a consumer that is ahead of its stream.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct LostData {
     /// The account ID: its name, or its public key in operator mode.
     pub(crate) account: String,
     /// The name of the account, if that is not its ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) account_name: Option<String>,
+    /// The stream.
     pub(crate) stream: String,
     /// The consumer; absent for the stream itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) consumer: Option<String>,
+    /// What was lost.
     pub(crate) reason: String,
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::advice::Caution;
@@ -13,17 +14,22 @@ use crate::message::{Advice, Cause, CauseKind, Severity, State};
 use crate::observe::view::{Answer, GroupView};
 
 /// An open alert, as a watcher lists it in its reply on `<prefix>.alerts`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct OpenAlert {
+    /// The code of the check.
     pub(crate) check: String,
     /// The name that identifies the meta group, such as `default`.
     pub(crate) group: String,
     /// The ID of the peer; absent for a whole group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) peer: Option<String>,
+    /// The name of the peer; `_` for a whole group.
     pub(crate) name: String,
+    /// The state of the alert.
     pub(crate) state: State,
+    /// The severity of the alert.
     pub(crate) severity: Severity,
+    /// When the first evidence was seen, by the watcher's clock. RFC 3339, UTC.
     pub(crate) since: String,
     #[serde(default, skip_serializing)]
     pub(crate) incident: String,
@@ -33,11 +39,12 @@ pub(crate) struct OpenAlert {
     pub(crate) explanation: AlertExplanation,
 }
 
-/// An alert's summary, cause and advice as of the last epoch. A watcher omits them for some alerts,
-/// to keep its reply small.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+/// An alert's summary, cause and advice as of the last poll. A watcher omits them for some alerts, to keep
+/// its reply small.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct AlertExplanation {
+    /// What happened, on one line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) summary: Option<String>,
     /// For an alert about a whole group: the summary without its reasons.
@@ -46,11 +53,13 @@ pub(crate) struct AlertExplanation {
     /// The title of the status page while this is the worst alert.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) page: Option<String>,
+    /// The probable cause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<Cause>,
+    /// What to do next.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) advice: Vec<Advice>,
-    /// The caution in `page`, for the first line of `check`.
+    /// The warning against a restart that `page` contains, which `check` repeats in its first line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) caution: Option<Caution>,
     /// The IDs of the peers that are responsible for a group-level alert.

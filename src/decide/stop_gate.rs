@@ -33,6 +33,7 @@ mod stopped_streams;
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use collector::{EvidenceCollector, GateRequest, Polls, SNAPSHOT_INTERVAL};
@@ -49,15 +50,16 @@ use crate::observe::view::{ClusterView, GroupView, Part, PeerView};
 /// The smallest replica count at which an asset keeps its quorum when one replica stops.
 const REPLICATED: usize = 3;
 
-/// The stop to evaluate. This is also the JSON payload of a request on `<prefix>.ok-to-stop`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// The stop to evaluate. Either `servers` or `any` is required. The other fields match the flags of
+/// `metawatch ok-to-stop`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct StopRequest {
     /// The names of the servers that would stop together.
     pub(crate) servers: Vec<String>,
     /// Whether to evaluate stopping any one peer, instead of `servers`.
     pub(crate) any: bool,
-    /// The name of the servers' meta group. If it is `None`, a server name matches servers in every group.
+    /// The name of the servers' meta group. Without it, a server name matches servers in every group.
     pub(crate) group: Option<String>,
     /// Whether to also refuse a stop that interrupts an R1 or R2 stream or consumer, or if a stopping replica
     /// has more messages than every remaining one, even if nobody seems to need them.

@@ -5,6 +5,7 @@ mod group_names;
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::check::Site;
@@ -40,16 +41,18 @@ pub(crate) struct WatcherReport {
 }
 
 /// A meta group that a watcher knows.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct KnownGroup {
+    /// The group's name in subjects.
     pub(crate) name: Name,
+    /// The JetStream domain; empty if there is none.
     pub(crate) domain: Name,
     /// How many peers responded to the watcher's last poll.
     pub(crate) answering: u64,
     /// The group's servers, if none of them responded to the last poll.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unreachable: Option<Site>,
-    /// Absent if the watcher keeps no inventory.
+    /// Whether the watcher's inventory shows that the group's streams are healthy; absent if it keeps none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inventory: Option<InventoryState>,
     /// The server IDs with which the removed peers last ran JetStream.
@@ -58,11 +61,13 @@ pub(crate) struct KnownGroup {
 }
 
 /// Whether a watcher's inventory can vouch for the streams of a meta group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(transform = crate::message::allow_later_values)]
 pub(crate) enum InventoryState {
     /// Every running peer has listed its streams, and nothing is wrong with them or in doubt.
     Settled,
+    /// A running peer has not listed its streams, or something is wrong with them or in doubt.
     #[serde(other)]
     Unsettled,
 }

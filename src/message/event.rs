@@ -69,14 +69,20 @@ pub struct Event {
     pub seq: u64,
     /// When the first evidence was seen, by the watcher's clock. RFC 3339, UTC.
     pub since: String,
-    /// How often the alert came back shortly after it was resolved; absent if never.
+    /// How often the alert has reopened or paged again; absent if never.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub flaps: u32,
-    /// The IDs of incidents that another watcher opened for the same fault while the two watchers couldn't
-    /// reach each other. They resolve together with this incident.
+    /// The IDs of other incidents for the same fault, which another watcher opened while the two couldn't
+    /// reach each other, or which paged earlier. They resolve together with this incident.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub merged: Vec<String>,
-    /// A human-readable summary: one line of at most 120 characters.
+    /// What happened, on one line of at most 120 characters. It starts with the name of the system or
+    /// cluster, and names the streams that are down. It can shorten server names and omit details to fit.
+    /// It says "Don't restart or reload yet" if a server has disabled JetStream, most have an empty meta
+    /// log, or the servers have deleted streams as orphans. It says "Don't restart yet" if a server cannot
+    /// write, runs without its `cluster` block, or is down and would start with a version that can empty
+    /// its R1 streams, and "Don't start or reconnect it" after a removal. A restart can cost data in other
+    /// cases too.
     pub summary: String,
     /// The peer; absent for an alert about a whole group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -99,7 +105,7 @@ pub struct Event {
     /// The servers' responses to the follow-up requests for this alert; absent until they have responded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub diagnosis: Vec<Diagnosis>,
-    /// What to do next.
+    /// What to do next. A resolution has advice only if its reason is `removed`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advice: Vec<Advice>,
     /// Up to four remarks about the poll, such as contradictions between the servers' replies.
@@ -110,7 +116,8 @@ pub struct Event {
     pub left_out: BTreeMap<String, u64>,
     /// The poll that caused the event or, for a diagnosis, the most recent poll.
     pub epoch: EventEpoch,
-    /// The ID of the system, the same for all its watchers. Absent in events of older versions.
+    /// The ID of the system, which is the name set with `--system`, or else an ID that the watchers
+    /// generate. Absent in events of older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<String>,
     /// The watcher that sent the event.
@@ -126,8 +133,9 @@ pub struct Event {
     /// The row of the check's rule table that gave the verdict, as in `crashed`.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub rule: Option<String>,
-    /// How the group's offline peers affect its streams and consumers; absent if the watcher has no inventory
-    /// of them.
+    /// How the group's offline peers affect its streams and consumers, in META_001 and META_006 events.
+    /// Absent if the watcher has no inventory of them. An `updated` event follows when it has one, or when
+    /// another peer fails.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub impact: Option<AssetImpact>,
     /// A copy of `impact`, present if the impact may apply only on the watcher's side. Servers that look
@@ -139,15 +147,19 @@ pub struct Event {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub possible_impact: Option<AssetImpact>,
     /// The incident ID of the lost quorum (META_006) that this alert is part of. Page only for the lost
-    /// quorum. If the peer is still offline once the quorum is restored, an event without this field follows.
+    /// quorum. If the peer is still offline 10 seconds after the quorum returns, or its health is unknown
+    /// for a minute, an event without this field follows.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub quorum_incident: Option<String>,
-    /// Whether the replicas on a recovered peer have caught up; absent if the watcher has no inventory of the
-    /// streams.
+    /// Whether the replicas on a recovered peer have caught up; absent if the watcher has no inventory of
+    /// the streams. If any were behind or missing, a second `resolved` event follows when they have caught
+    /// up, provided that the watcher sees a quorum, the peer doesn't fail again, and it takes less than a
+    /// day.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub catch_up: Option<CatchUp>,
-    /// The time of the first `resolved` event. Present only in the second one, which reports that the peer's
-    /// replicas have caught up.
+    /// The time of the first `resolved` event. Present only in the second one, which reports that the
+    /// peer's replicas have caught up. Don't resolve anything for such an event, because another watcher
+    /// may have reopened the incident in the meantime.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub recovered_at: Option<String>,
     /// When the outage really ended. Present only in the resolution of an alert that was kept open in case
@@ -198,7 +210,8 @@ pub struct EventGroup {
     /// How many peers are online; absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub online: Option<u64>,
-    /// How many more peers can fail before the quorum is lost; negative if it is lost or depends on stuck peers.
+    /// How many more peers can fail before the quorum is lost; negative if it is lost or depends on stuck
+    /// peers. A silent peer that the leader still hears counts as online, unless it is stuck.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failures_left: Option<i64>,
     /// How many peers responded with JetStream enabled.

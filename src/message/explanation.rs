@@ -17,9 +17,10 @@ pub struct Measure {
     pub unit: Unit,
 }
 
-/// What a [`Measure`] counts.
+/// What a measured value counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(transform = crate::message::allow_later_values)]
 pub enum Unit {
     /// Changes of the leader.
     Changes,
@@ -53,6 +54,7 @@ pub struct Diagnosis {
 /// A condition that a server reports and that determines the advice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(transform = crate::message::allow_later_values)]
 pub enum DiagnosisKind {
     /// JetStream is not enabled in the server's configuration.
     NotConfigured,

@@ -5,6 +5,7 @@ mod reading;
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Event, EventEpoch, EventGroup, Monitor, Severity, State};
@@ -13,7 +14,7 @@ use crate::base::rejection::Rejection;
 pub(crate) use reading::BLIND_MAX;
 
 /// The overall result of the last poll.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
     /// There is positive evidence that every peer of every group is healthy.
@@ -36,7 +37,7 @@ impl Status {
 }
 
 /// The message that the active watcher publishes after every poll. It lists the open alerts.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Heartbeat {
     /// The version of the heartbeat format.
@@ -49,17 +50,18 @@ pub struct Heartbeat {
     pub summary: String,
     /// Statistics for the poll.
     pub epoch: EventEpoch,
-    /// Up to 16 meta groups. If there are more, the unhealthy groups come first.
+    /// The status of up to 16 meta groups. If there are more, the unhealthy groups come first.
     pub groups: Vec<EventGroup>,
-    /// The next heartbeat follows after about this many milliseconds, or sooner. If none arrives for four
-    /// times as long, or for 10 s if that is longer, assume that monitoring has stopped.
+    /// The poll interval, in milliseconds. The next heartbeat follows after about this time, or sooner. If
+    /// none arrives for four times as long, or for 20 seconds if that is longer, assume that monitoring has
+    /// stopped.
     #[serde(default)]
     pub interval_ms: u64,
     /// Whether there is positive evidence that nothing is critical. Then any critical incident that is not in
     /// `active` is resolved, but warnings may be open. Always true with `ok`. Absent in old heartbeats.
     #[serde(default)]
     pub calm: bool,
-    /// The number of open incidents.
+    /// The number of open incidents, including those that `active` omits.
     pub incidents: u64,
     /// Up to 16 open incidents, the most severe first: firing before suspected, and a lost quorum before
     /// other alerts.
@@ -67,14 +69,15 @@ pub struct Heartbeat {
     /// Up to four remarks about the poll, such as contradictions between the servers' replies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// How many entries were omitted, as in `{"active":3}`; absent if none were. The keys `active`,
-    /// `missing`, `groups` and `notes` refer to those lists, and `summaries` to the summaries in `active`.
-    /// `announcements` counts the system events, such as shutdowns, from unknown servers that exceeded the
-    /// poll's limit.
+    /// How many entries were omitted, as in `{"active":3}`; absent if none were. To fit the server's
+    /// `max_payload`, the watcher shortens `notes`, then `epoch.missing` (the key `missing`) and `groups`,
+    /// then removes the summaries from `active` (the key `summaries`), and finally shortens `active`. Each
+    /// list loses its last entries first. `announcements` counts the system events, such as shutdowns, from
+    /// unknown servers that exceeded the poll's limit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left_out: BTreeMap<String, u64>,
-    /// The ID of the system, the same for all its watchers. Absent until it is known, and in heartbeats of
-    /// older versions.
+    /// The ID of the system, which is the name set with `--system`, or else an ID that the watchers
+    /// generate. Absent until it is known, and in heartbeats of older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<String>,
     /// Other IDs of the same system: its former IDs from the last hour, and the ID that its watchers would
@@ -124,7 +127,7 @@ pub struct Heartbeat {
 }
 
 /// An open incident.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ActiveAlert {
     /// The code of the check.
@@ -146,7 +149,8 @@ pub struct ActiveAlert {
     pub seq: u64,
     /// When the first evidence was seen, by the watcher's clock.
     pub since: String,
-    /// The notification text, as in the alert's events. Only critical alerts have it.
+    /// The notification text, which only critical alerts have. It reflects the latest poll that showed the
+    /// fault, so it can change without an event.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub summary: Option<String>,
     /// The incident ID of the lost quorum that this alert is part of. Page only for the lost quorum.

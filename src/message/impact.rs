@@ -15,11 +15,14 @@ pub struct AssetImpact {
     pub streams: ImpactCounts,
     /// How many consumers are affected.
     pub consumers: ImpactCounts,
-    /// Whether the assets of every peer are known. If not, more may be affected.
+    /// Whether the streams and consumers of every peer are known. If not, more may be affected. That
+    /// happens if a peer has never listed its streams, or went offline after their number changed and
+    /// before it listed them again.
     pub complete: bool,
     /// The age of the oldest part of the inventory, in milliseconds.
     pub age_ms: u64,
-    /// The first of the affected assets: unavailable ones, streams, and those with more replicas come first.
+    /// Up to five of the affected streams and consumers. Unavailable ones, streams, and those with more
+    /// replicas come first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub worst: Vec<AffectedAsset>,
     /// Whether Raft groups may have more voters than replicas, because `RAFTZ` was unavailable on servers
@@ -62,7 +65,7 @@ pub struct AffectedAsset {
     /// Whether the stream or consumer is unavailable or degraded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<Availability>,
-    /// What is wrong with the stream or consumer besides offline servers.
+    /// What is wrong with the stream or consumer besides offline servers, such as `s3 is behind`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
@@ -105,8 +108,11 @@ pub enum Availability {
 pub struct CatchUp {
     /// The name of the peer.
     pub peer: String,
-    /// `caught_up`, `catching_up`, `stalled` or `unknown`. The state is `unknown` if the peer has not listed
-    /// its streams since it returned, or is missing data that it is not catching up on.
+    /// `caught_up` if each replica has everything that the most advanced one had a moment earlier,
+    /// `catching_up` if some are behind, and `stalled` if none of those has made progress for 3 minutes,
+    /// which raises META_106. The state is `unknown` if the peer has not listed its streams since it
+    /// returned, too few other peers have listed theirs, or it is missing data that it is not catching up
+    /// on.
     #[schemars(with = "String")]
     pub state: CatchUpState,
     /// How many of the peer's streams are behind.

@@ -6,22 +6,19 @@ use serde_json::{Value, json};
 
 use super::Event;
 
-/// The enums that may gain values. `State` and `Severity` may not, because a subscriber must understand them
-/// to act.
-const OPEN_LISTS: [&str; 5] = ["CauseKind", "DiagnosisKind", "Grounds", "Reason", "Unit"];
-
 impl Event {
     /// Returns the JSON Schema of the event.
     pub fn schema() -> Schema {
-        let generator = SchemaSettings::draft2020_12().into_generator();
-        let mut schema = generator.into_root_schema_for::<Self>();
-        for list in OPEN_LISTS {
-            if let Some(Value::Array(words)) = schema.pointer_mut(&format!("/$defs/{list}/oneOf")) {
-                let known: Vec<Value> = words.iter().map(|word| word["const"].clone()).collect();
-                let description = "A value that a later release has added.";
-                words.push(json!({"description": description, "type": "string", "not": {"enum": known}}));
-            }
-        }
-        schema
+        SchemaSettings::draft2020_12().into_generator().into_root_schema_for::<Self>()
+    }
+}
+
+/// Makes the schema of an enum accept values that a later release adds. `State` and `Severity` may gain none,
+/// because a subscriber must understand them to act.
+pub(crate) fn allow_later_values(schema: &mut Schema) {
+    if let Some(Value::Array(words)) = schema.get_mut("oneOf") {
+        let known: Vec<Value> = words.iter().map(|word| word["const"].clone()).collect();
+        let description = "A value that a later release has added.";
+        words.push(json!({"description": description, "type": "string", "not": {"enum": known}}));
     }
 }

@@ -15,6 +15,7 @@ use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::assets::AssetOverview;
@@ -89,18 +90,23 @@ pub(super) struct MissedAlert<'a> {
 }
 
 /// The total numbers of meta groups, peers, servers and open incidents in a system.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Counts {
+    /// Meta groups.
     pub(crate) groups: u64,
+    /// Meta groups whose status is not `OK`.
     pub(crate) groups_not_ok: u64,
     /// Peers of all groups.
     pub(crate) peers: u64,
+    /// Peers that are offline.
     pub(crate) offline: u64,
+    /// Peers that are suspected to be offline.
     pub(crate) suspected: u64,
     /// Servers that responded.
     pub(crate) servers: u64,
     /// Servers that responded and are not in a meta group.
     pub(crate) servers_without_group: u64,
+    /// Open incidents.
     pub(crate) incidents: u64,
 }
 

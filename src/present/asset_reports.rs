@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::base::name::{Name, join_some, printable};
@@ -31,19 +32,27 @@ Not checked: account and stream storage limits, consumer lag, and write \
 errors that a server does not report (`metawatch explain META_107`).";
 
 /// The affected streams and consumers of all meta groups.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct ImpactList {
+    /// The version of this format.
     v: u32,
     #[serde(flatten)]
     sums: AssetImpact,
+    /// The peers that are offline.
     offline: Vec<String>,
-    /// The peers that are not known to be offline, but did not list their streams.
+    /// The peers that are not known to be offline, but did not list their streams. If there are any,
+    /// `complete` is false.
     unresponsive: Vec<String>,
+    /// The streams and consumers that have no quorum or no leader.
     unavailable: Vec<InGroup>,
     /// The streams and consumers that are unavailable too if the replicas on unresponsive peers don't work.
     possibly_unavailable: Vec<InGroup>,
+    /// The degraded streams and consumers.
     no_margin: Vec<InGroup>,
+    /// The streams that have lost messages or are gone, up to 100 for each loss, and all consumers that
+    /// will skip new messages. A META_109 event names at most five of each.
     lost: Vec<InGroup<LostData>>,
+    /// The peers that are catching up.
     catch_up: Vec<CatchUp>,
     /// Descriptions of the checks that couldn't be performed this time.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::base::name::{Name, thousands};
@@ -20,31 +21,39 @@ const LINES_MAX: usize = 20;
 
 /// The state of the streams and consumers of each meta group, most affected group first. Groups whose streams
 /// haven't been listed are omitted.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct AssetOverview {
+    /// The affected streams and consumers of each meta group whose streams have been listed, the most
+    /// affected group first.
     assets: Vec<GroupAssets>,
     #[serde(skip)]
     of_several_groups: bool,
 }
 
-#[derive(Clone, Debug, Serialize)]
+/// The affected streams and consumers of one meta group.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 struct GroupAssets {
+    /// The name of the meta group.
     group: Name,
     /// A description of the impact; `null` if nothing is known to be affected.
     summary: Option<String>,
+    /// How many streams and consumers are affected, and the worst of them.
     impact: AssetImpact,
-    /// Whether the unavailable assets may still work for clients in another cluster.
+    /// Whether the unavailable streams and consumers may still work for clients in another cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     local: bool,
+    /// The peers that are catching up.
     catch_up: Vec<Progress>,
     #[serde(skip)]
     report: AssetReport,
 }
 
-#[derive(Clone, Debug, Serialize)]
+/// How far a peer has caught up.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 struct Progress {
     #[serde(flatten)]
     numbers: CatchUp,
+    /// The progress, as text.
     summary: String,
 }
 

@@ -16,6 +16,7 @@ pub(crate) mod words;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::assessment::Status;
@@ -32,8 +33,8 @@ pub(crate) use numbers::GroupNumbers;
 /// How many findings are printed with details.
 const FINDINGS_MAX: usize = 20;
 
-/// The input to every output format. Serialized, it is the output of `check --format json`.
-#[derive(Clone, Copy, Serialize)]
+/// The result of `check`, and the input to each of its output formats.
+#[derive(Clone, Copy, Serialize, JsonSchema)]
 pub(crate) struct Report<'a> {
     #[serde(flatten)]
     pub(crate) check: &'a CheckReport,
@@ -42,16 +43,19 @@ pub(crate) struct Report<'a> {
 }
 
 /// The overall verdict, with its findings and statistics.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct CheckReport {
+    /// The overall status, which is never `OK` without evidence.
     pub(crate) status: Status,
     /// The exit code of `metawatch check` for this status.
     pub(crate) code: u8,
+    /// The status in one line of text.
     pub(crate) summary: String,
     /// Why the verdict is unknown, or unknown for some peers or groups; otherwise empty.
     pub(crate) unknown: Vec<String>,
     /// The findings, the worst first.
     pub(crate) findings: Vec<FindingReport>,
+    /// The statistics of each meta group.
     pub(crate) groups: Vec<GroupNumbers>,
     /// Problems of the system that concern no particular peer, such as two servers with the same name.
     pub(crate) warnings: Vec<String>,

@@ -15,6 +15,7 @@ pub(crate) mod vitals;
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::base::code;
@@ -33,23 +34,25 @@ pub(crate) use recent::{RecentEvent, RecentEvents, Totals};
 /// The status of a system, based on the latest poll and on the state kept from earlier polls. Unknown values
 /// are `null`. Fields are only ever added. Names are as reported by the servers, so they must be escaped
 /// before they are shown.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct SystemStatus {
     /// The format version of this JSON document.
     pub(crate) v: u32,
-    /// When the epoch ended. RFC 3339, UTC.
+    /// When the poll ended. RFC 3339, UTC.
     pub(crate) timestamp: String,
     /// The worst status of all groups. `OK` needs positive evidence for every peer of every group.
     pub(crate) status: Status,
+    /// The status in one line of text.
     pub(crate) summary: String,
-    /// The id of the system, once known.
+    /// The ID of the system, once known.
     pub(crate) system: Option<String>,
-    /// The names given with `--group`; empty if the status covers all meta groups.
+    /// The names given with `--group`; absent if the status covers all meta groups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) only: Vec<String>,
     /// The approximate maximum time until the next status, in milliseconds. A status is stale once it is
     /// older than both four intervals and 10 s.
     pub(crate) interval_ms: u64,
+    /// The statistics of the last poll.
     pub(crate) epoch: EpochStatus,
     /// The total numbers of groups, peers, servers and incidents, including those omitted from the lists
     /// below.
@@ -65,42 +68,46 @@ pub(crate) struct SystemStatus {
     /// The number of entries omitted from each list, such as `{"groups":960}`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) left_out: BTreeMap<String, u64>,
+    /// The watcher that serves this document.
     pub(crate) watcher: WatcherStatus,
     /// The affected streams and consumers. Only a watcher sets this field and the following ones, so
     /// `view --watch` omits them.
     #[serde(flatten)]
     pub(crate) assets: Option<AssetOverview>,
-    /// The recent incidents.
+    /// The recent incidents, as `metawatch history` prints them. Absent in `view --watch`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<HistoryReply>,
-    /// The watchers of this system, the active one first.
+    /// The watchers of this system, the active one first. Absent in `view --watch`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) watchers: Option<Vec<ListedWatcher>>,
-    /// Set while the servers reject the watcher's credentials.
+    /// Present only while the servers reject the watcher's credentials. Absent in `view --watch`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) credentials_rejected: Option<Rejection>,
 }
 
 /// An entry in the status page's list of watchers, built from that watcher's latest election message.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct ListedWatcher {
+    /// The ID of the watcher's process, which changes at every restart.
     pub(crate) instance: String,
+    /// The watcher's name.
     pub(crate) name: String,
     /// The watcher's host name; `null` if it didn't report one.
     pub(crate) host: Option<String>,
     /// The NATS server that the watcher is connected to.
     pub(crate) server: String,
+    /// The watcher's role, with the same values as `watcher.publishing.role`.
     pub(crate) role: &'static str,
     /// When the watcher's latest message was received. RFC 3339, UTC.
     pub(crate) heard: String,
 }
 
-/// The statistics of an epoch.
-#[derive(Clone, Debug, Serialize)]
+/// The statistics of a poll, which JSON calls an epoch.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct EpochStatus {
-    /// The sequence number of the epoch, starting at 1.
+    /// The sequence number of the poll, starting at 1.
     pub(crate) number: u64,
-    /// Why the epoch ended: `all_heard`, `quiet`, `deadline`, `full`, `no_responders`, `denied` or
+    /// Why the poll ended: `all_heard`, `quiet`, `deadline`, `full`, `no_responders`, `denied` or
     /// `disconnected`.
     pub(crate) ended: String,
     /// How many servers should have responded.
@@ -109,11 +116,12 @@ pub(crate) struct EpochStatus {
     pub(crate) heard: u64,
     /// The servers that did not respond. A long list is truncated.
     pub(crate) missing: Vec<String>,
+    /// How long the poll took, in milliseconds.
     pub(crate) elapsed_ms: u64,
 }
 
 /// The status of a meta group.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct GroupStatus {
     /// The name of the group, as used in subjects.
     pub(crate) group: String,
@@ -135,6 +143,7 @@ pub(crate) struct GroupStatus {
     pub(crate) size: Option<u64>,
     /// The number of peers needed for a quorum.
     pub(crate) quorum: Option<u64>,
+    /// How many peers are online.
     pub(crate) online: Option<u64>,
     /// How many more peers may fail before quorum is lost; negative if it is lost or depends on stuck peers.
     pub(crate) failures_left: Option<i64>,
@@ -149,8 +158,9 @@ pub(crate) struct GroupStatus {
 }
 
 /// The status of a peer, and what the servers report about it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct PeerStatus {
+    /// The Raft peer ID, which stays the same across restarts.
     pub(crate) id: String,
     /// The server name; `null` if no server ever reported it.
     pub(crate) name: Option<String>,
@@ -195,7 +205,7 @@ impl PeerStatus {
 }
 
 /// An open incident, and what to do about it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct IncidentStatus {
     /// The incident's identity, state and severity, as in its events.
     #[serde(flatten)]
@@ -204,10 +214,11 @@ pub(crate) struct IncidentStatus {
     pub(crate) title: String,
     /// The current summary: `s3 is offline (crashed)`.
     pub(crate) summary: String,
-    /// The verdict of the last epoch; `null` if that epoch has no finding for this incident.
+    /// The verdict of the last poll; `null` if that poll has no finding for this incident.
     pub(crate) verdict: Option<Verdict>,
     /// Whether the servers reported the fault, or metawatch observed it.
     pub(crate) basis: Option<Grounds>,
+    /// The probable cause.
     pub(crate) cause: Option<Cause>,
     /// What the servers report about the peer; `null` if the incident is about a whole group.
     pub(crate) evidence: Option<Evidence>,
@@ -235,7 +246,7 @@ impl IncidentStatus {
 }
 
 /// A watcher's identity and statistics. All counters start at zero when the watcher starts.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct WatcherStatus {
     /// The watcher's name, version and instance ID.
     #[serde(flatten)]
@@ -250,7 +261,7 @@ pub(crate) struct WatcherStatus {
 }
 
 /// A watcher's role and delivery statistics.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct PublishingStatus {
     /// The watcher's role. The `active` watcher publishes, a `standby` is ready to take over, and a `reserve`
     /// waits behind the standbys without polling. `joining` and `taking_over` are transitional.

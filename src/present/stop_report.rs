@@ -2,6 +2,7 @@
 
 mod next_step;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::asset_reports::labelled;
@@ -18,14 +19,22 @@ const NAMED_MAX: usize = 20;
 /// How many streams the one-line note about differing replicas names.
 const DIFFERING_MAX: usize = 5;
 
-/// The result of `ok-to-stop`, which is printed as text or JSON.
-#[derive(Debug, Serialize)]
+/// Whether it is safe to stop the servers. Decide by `code`, because a refusal can have an empty
+/// `blocking`.
+#[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct StopReport<'a> {
+    /// The version of this format.
     v: u32,
+    /// The overall result.
     verdict: Safety,
+    /// The exit code of `ok-to-stop`: 0 if it is OK to stop, 2 if it is not, and 3 if it cannot tell, as
+    /// for an unknown server.
     pub(crate) code: u8,
+    /// The first line of the text output.
     summary: String,
+    /// The server names that you passed.
     servers: &'a [String],
+    /// Whether a watcher responded.
     watcher_heard: bool,
     #[serde(skip)]
     stop: &'a StopRequest,

@@ -1,5 +1,6 @@
 //! The output of `metawatch view`, as text or JSON: a table of each group's peers, and any problems.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::assessment::{Assessment, GroupAssessment, Status};
@@ -40,14 +41,19 @@ impl Shown {
 
 /// The JSON output of `metawatch view`: the meta groups and their peers, plus the same status and problems as
 /// in `metawatch check`.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(crate) struct ViewDocument {
     #[serde(flatten)]
     snapshot: Snapshot,
+    /// The overall status, which is never `OK` without evidence.
     status: Status,
+    /// The status in one line of text.
     summary: String,
+    /// The problems that were found, the worst first.
     findings: Vec<FindingReport>,
+    /// Problems of the system that concern no particular peer, such as two servers with the same name.
     warnings: Vec<String>,
+    /// Informational remarks, which don't affect the status.
     notes: Vec<String>,
 }
 

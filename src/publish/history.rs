@@ -10,6 +10,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::duration::parse_duration;
@@ -37,7 +38,7 @@ pub(crate) struct IncidentLog {
 }
 
 /// A request to a watcher for its incident history.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct HistoryQuery {
     /// Omit incidents that resolved before this time: an RFC 3339 time, or a duration such as `24h`.
@@ -46,12 +47,14 @@ pub(crate) struct HistoryQuery {
     pub(crate) events: bool,
 }
 
-/// The reply to a [`HistoryQuery`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Open and resolved incidents.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct HistoryReply {
+    /// The version of this format.
     pub(crate) v: u32,
     /// The current time on the watcher's clock.
     pub(crate) timestamp: String,
+    /// The ID of the system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) system: Option<String>,
     /// How often the watcher polls, and so how long the next heartbeat can take.

@@ -21,6 +21,7 @@ mod panic;
 mod replay;
 mod run;
 mod runtime;
+mod schema;
 mod settings;
 mod view;
 
@@ -30,8 +31,7 @@ use std::path::PathBuf;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::base::failure::Failure;
-use crate::message::{Event, PREFIX};
-use crate::present::report::json;
+use crate::message::PREFIX;
 use crate::shell::cli::{self, OutputFlags, Refused, RuleFlags, VERSION, help};
 use crate::shell::forward::ForwardArgs;
 use crate::shell::log_queue;
@@ -97,9 +97,9 @@ pub(crate) enum Action {
     /// List the files for deploying metawatch, or print one
     #[command(display_order = 13, after_help = example::HELP)]
     Example(example::ExampleArgs),
-    /// Print the JSON Schema of the alert event
+    /// Print the JSON Schema of the alert event, or of another JSON document
     #[command(display_order = 14, after_help = help::SCHEMA)]
-    Schema,
+    Schema(schema::SchemaArgs),
     /// Print the completion script for a shell
     #[command(display_order = 15, after_help = help::COMPLETIONS)]
     Completions {
@@ -188,7 +188,7 @@ impl Action {
             Self::History(args) => history::run(args, invocation, out),
             Self::Example(args) => example::run(args, out),
             Self::Explain(args) => explain::run(args, out),
-            Self::Schema => out.write(&json::document(&Event::schema(), true)?).map(|()| 0),
+            Self::Schema(args) => schema::run(&args, out),
             Self::Completions { shell } => out.write(&docs::completions(shell)).map(|()| 0),
             Self::Man => out.write(&docs::manual()?).map(|()| 0),
             Self::InstallDocs { prefix } => docs::install(prefix, invocation.env, out).map(|()| 0),

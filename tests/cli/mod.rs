@@ -7,6 +7,7 @@ mod groups;
 mod manual;
 pub(crate) mod releases;
 mod restore_script;
+pub(crate) mod schemas;
 mod usage;
 mod verdicts;
 mod version;

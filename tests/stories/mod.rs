@@ -5,6 +5,7 @@ mod demo;
 mod faults;
 mod forward;
 mod gate;
+mod schemas;
 mod takeover;
 mod tls;
 mod upgrade;

@@ -1,5 +1,6 @@
 //! The warning for summaries and the first line of `check`, which are all that many people see of a fault.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::unsafe_version::upgrade_first;
@@ -7,14 +8,17 @@ use super::{AdviceContext, for_finding};
 use crate::decide::check::{Finding, ProbableCause};
 use crate::message::{Advice, CauseKind};
 
-/// What not to do yet, because it can destroy data. A later variant includes the earlier ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// What not to do yet, because it can destroy data.
+// A later variant includes the earlier ones. The effect of a reload was measured on 2.10.25 to 2.15.4.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(transform = crate::message::allow_later_values)]
 pub(crate) enum Caution {
-    /// A server's latest messages are only in the page cache, or it would delete messages when it starts.
+    /// "Don't restart yet", because a server's latest messages are only in the page cache, or it would
+    /// delete messages when it starts.
     Restart,
-    /// A server may have deleted its meta log. A reload that enables JetStream again has the same effect as a
-    /// restart (measured on 2.10.25 to 2.15.4).
+    /// "Don't restart or reload yet", because a server may have deleted its meta log. A reload that enables
+    /// JetStream again has the same effect as a restart.
     #[serde(other)]
     RestartOrReload,
 }

@@ -1,6 +1,7 @@
 //! Describes the servers of a whole meta group by their clusters, because the group's own name is often
 //! `default`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::clusters;
@@ -10,12 +11,15 @@ use crate::observe::view::{GroupView, PeerView};
 /// The maximum number of peers to list, which limits the size of the reply on `<prefix>.alerts`.
 const PEERS_MAX: usize = 32;
 
-/// The servers of a meta group. Watchers send this to CLI commands, which cannot otherwise learn about a
-/// group that is unreachable.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The servers of a meta group. Watchers send this to commands, which cannot otherwise learn about a group
+/// that is unreachable.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Site {
+    /// The clusters from which the peers last responded.
     clusters: Vec<Name>,
+    /// The number of peers; `null` if unknown.
     pub(crate) size: Option<u64>,
+    /// The names of up to 32 peers.
     pub(crate) peers: Vec<String>,
     /// Whether servers without JetStream respond from the same cluster, while none of the peers does.
     pub(crate) cluster_responds: bool,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{DoomedServer, RemainingQuorum, RestartLoss, Upgrade};
@@ -16,36 +17,40 @@ use crate::message::AffectedAsset;
 pub(super) const LAST_POLL_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// The overall result of `ok-to-stop`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Safety {
+    /// It is OK to stop the servers.
     Safe,
+    /// It is not OK to stop the servers.
     Unsafe,
+    /// There is not enough evidence to tell.
     Unknown,
 }
 
-/// Everything that `ok-to-stop` found. [`Self::safety`] derives the overall result from it.
-#[derive(Clone, Debug, Default, Serialize)]
+/// Everything that `ok-to-stop` found.
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct GateDecision {
-    /// The remaining quorum of each meta group that was evaluated.
+    /// What would remain of each meta group.
     pub(crate) meta: Vec<RemainingQuorum>,
     /// The pairs of remaining servers that cannot reach each other.
     #[serde(rename = "cut")]
     pub(crate) broken_routes: Vec<BrokenRoute>,
     /// A running watcher's alerts that block the stop.
     pub(crate) alerts: Vec<OpenAlert>,
-    /// The servers that would delete their streams when they start again.
+    /// The servers that can delete their streams when they start again; absent if there are none.
     #[serde(rename = "would_delete_streams", skip_serializing_if = "Vec::is_empty")]
     pub(crate) doomed: Vec<DoomedServer>,
     /// The streams and consumers that block the stop.
     pub(crate) blocking: Vec<AssetQuorum>,
-    /// The streams and consumers that would be unavailable during the stop but don't block it, such as R1 and
-    /// R2 streams.
+    /// The streams and consumers that would be unavailable during the stop but don't block it, such as R1
+    /// and R2 streams. With `--keep-messages=false`, these can have `loses_messages` too.
     pub(crate) interrupted: Vec<AssetQuorum>,
-    /// The streams and consumers on the stopping servers that cannot be evaluated because their replica set
-    /// is changing, because their replica with the most messages would stop, or because they may have lost messages.
+    /// The streams and consumers on the stopping servers that cannot be evaluated because they are being
+    /// scaled, moved or restored, because their last sequence has fallen, or because their replica with the
+    /// most messages would stop.
     pub(crate) changing: Vec<AssetQuorum>,
-    /// Descriptions of the missing evidence that prevents an OK.
+    /// The reasons for a "cannot tell".
     pub(crate) unknown: Vec<String>,
     /// The streams and consumers that would block the stop or could not be evaluated, but that match
     /// `--ignore`.
@@ -59,9 +64,10 @@ pub(crate) struct GateDecision {
     /// The evidence that the decision is based on. Each kind of evidence is listed either here or in
     /// `not_checked`, never in both.
     pub(crate) checked: Vec<Checked>,
+    /// The evidence that is missing.
     pub(crate) not_checked: Vec<NotChecked>,
-    /// The streams on the stopping servers whose replicas differ, but have no gap that blocks the stop.
-    /// `asset.reason` describes the difference.
+    /// The streams on the stopping servers whose replicas differ without a proved gap, or whose counts
+    /// change too quickly to compare. `reason` explains what that may mean.
     #[serde(rename = "differing")]
     pub(crate) diverged: Vec<InGroup>,
     /// Notes for the user that don't affect the decision, such as an `--ignore` value that matches nothing.
@@ -82,13 +88,13 @@ pub(crate) struct GateDecision {
 }
 
 /// The state of a stream or consumer after the stop.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct AssetQuorum {
     #[serde(flatten)]
     pub(crate) asset: AffectedAsset,
     #[serde(flatten)]
     pub(crate) quorum: RemainingQuorum,
-    /// Whether the asset would lose messages, its sequence or, as a consumer, its position.
+    /// Whether a stream would lose messages or its sequence, or a consumer would lose its position.
     pub(crate) loses_messages: bool,
     /// How the asset would lose them.
     #[serde(skip)]
@@ -96,26 +102,30 @@ pub(crate) struct AssetQuorum {
     /// Whether the asset has fewer or more replicas than it should.
     #[serde(skip)]
     pub(crate) is_scaling: bool,
-    /// Whether the asset has a fault that is unlikely to go away by waiting.
+    /// Whether the stream or consumer has a fault that is unlikely to go away by waiting.
     pub(crate) broken: bool,
     /// Whether one of the asset's replicas is missing messages.
     #[serde(skip)]
     pub(crate) has_gap: bool,
-    /// Whether every remaining in-sync replica has fewer messages than a stopping one, so that the remaining
-    /// replicas may be missing messages.
+    /// Whether the replica with the most messages would stop, so that the remaining replicas may be missing
+    /// messages.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) may_have_holes: bool,
 }
 
 /// Two running peers whose connection fails in at least one direction.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 pub(crate) struct BrokenRoute {
+    /// The name of the meta group.
     pub(crate) group: Name,
+    /// The names of the two servers.
     pub(crate) between: [String; 2],
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+/// A kind of evidence that `ok-to-stop` uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(transform = crate::message::allow_later_values)]
 pub(crate) enum EvidenceKind {
     /// Which servers run, and follow the meta leader.
     Servers,
@@ -133,8 +143,10 @@ pub(crate) enum EvidenceKind {
     Watcher,
 }
 
-#[derive(Clone, Debug, Serialize)]
+/// Evidence that was used.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct Checked {
+    /// The kind of evidence.
     pub(crate) what: EvidenceKind,
     /// The age of the oldest part of this evidence at the time of the decision.
     pub(crate) age_ms: u64,
@@ -142,9 +154,12 @@ pub(crate) struct Checked {
     asked: Stamp,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+/// Evidence that is missing.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 pub(crate) struct NotChecked {
+    /// The kind of evidence.
     pub(crate) what: EvidenceKind,
+    /// Why it is missing.
     pub(crate) why: String,
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::base::name::{Name, PeerId};
@@ -14,11 +15,13 @@ use crate::observe::view::{Answer, GroupView, PeerView, Route};
 const SWEEP_MIN: Duration = Duration::from_secs(140);
 
 /// How many peers of a Raft group would be in sync after the stop, and how many its quorum needs.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct RemainingQuorum {
     /// The name that identifies the meta group, such as `default`.
     pub(crate) group: Name,
+    /// How many of the remaining peers are in sync.
     pub(crate) in_sync: usize,
+    /// How many peers are needed for a quorum.
     pub(crate) needed: usize,
     /// Why the other remaining peers don't count as in sync.
     pub(crate) because: Vec<String>,

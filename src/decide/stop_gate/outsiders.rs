@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +14,9 @@ use crate::decide::watcher_report::WatcherReport;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, ServerView};
 
 /// A server whose next start deletes streams.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct DoomedServer {
+    /// The name of the server.
     pub(crate) server: String,
     /// Whether it was removed from the meta group. Otherwise it is a peer that runs without its `cluster` block.
     pub(crate) removed: bool,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Conflict, ServerKey};
@@ -31,21 +32,21 @@ pub(crate) enum Ended {
 }
 
 /// How many messages could not be used, by reason.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Counts {
     /// Replies and events that could not be read.
     pub(crate) rejected: u64,
-    /// Replies to earlier epochs.
+    /// Replies to earlier polls.
     pub(crate) late: u64,
     /// Additional replies from a server process that had already responded, whether identical or not.
     pub(crate) duplicate: u64,
-    /// Servers whose responses contradict each other: see [`EpochData::conflicts`].
+    /// Servers whose responses contradict each other.
     pub(crate) conflicting: u64,
     /// Messages that belong to no request.
     pub(crate) unexpected: u64,
     /// How many times the client dropped messages.
     pub(crate) dropped: u64,
-    /// Stop announcements and advisories that were dropped because the epoch had too many. Most come from
+    /// Stop announcements and advisories that were dropped because the poll had too many. Most come from
     /// unexpected servers.
     pub(crate) announcements_dropped: u64,
 }

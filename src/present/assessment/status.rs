@@ -1,12 +1,13 @@
 //! The overall status: OK, WARNING, CRITICAL or UNKNOWN.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::decide::check::Verdict;
 use crate::message::{Reason, Severity, State};
 
 /// The result of `metawatch check`, which determines its exit code. Ordered from the best to the worst.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
 pub(crate) enum Status {
     /// There is positive evidence that every peer of every group is online.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::numbers::PeerNumbers;
@@ -15,14 +16,17 @@ use crate::present::assessment::{
 use crate::publish::event;
 
 /// A finding, with its human-readable summary and advice.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct FindingReport {
+    /// The code of the check.
     pub(crate) check: &'static str,
+    /// The name of the meta group.
     pub(crate) group: String,
     /// The peer; `null` for a finding about the whole group.
     pub(crate) peer: Option<PeerNumbers>,
     /// The verdict. A confirmed or suspected fault remains in effect until there is evidence of recovery.
     pub(crate) verdict: Verdict,
+    /// How severe the fault is.
     pub(crate) severity: Severity,
     /// The measured value that the finding is based on; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -32,11 +36,14 @@ pub(crate) struct FindingReport {
     pub(crate) held: Option<State>,
     /// Whether the servers reported the fault, or metawatch observed it.
     pub(crate) basis: Option<Grounds>,
+    /// The probable cause.
     pub(crate) cause: Option<Cause>,
     /// The results of the follow-up requests, such as `HEALTHZ`, that were sent to diagnose the fault.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) diagnosis: Vec<Diagnosis>,
+    /// What to do next.
     pub(crate) advice: Vec<Advice>,
+    /// What was found, on one line.
     pub(crate) summary: String,
 }
 

@@ -1,5 +1,6 @@
 //! Statistics of groups and peers, for tables and metrics.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::base::code;
@@ -12,12 +13,14 @@ use crate::present::assessment::{Assessment, GroupAssessment, Status, reasons};
 use crate::publish::event;
 
 /// The statistics of a meta group: the values in its events, plus counts of its unhealthy peers.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct GroupNumbers {
     /// The group's name, leader, size and quorum, in the same form as in alert events.
     #[serde(flatten)]
     pub(crate) numbers: EventGroup,
+    /// How many peers are offline.
     pub(crate) offline: u64,
+    /// How many peers are suspected to be offline.
     pub(crate) suspected: u64,
     /// How many peers did not respond.
     pub(crate) silent: u64,
@@ -70,15 +73,16 @@ impl GroupNumbers {
 }
 
 /// A peer and the values for its metrics. JSON shows only its ID and name.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct PeerNumbers {
     #[serde(skip)]
     pub(crate) group: String,
     /// The group's domain; empty for none.
     #[serde(skip)]
     pub(crate) domain: String,
+    /// The Raft peer ID, which stays the same across restarts.
     pub(crate) id: String,
-    /// The server name; `None` if no server ever reported it.
+    /// The server name; `null` if no server ever reported it.
     pub(crate) name: Option<String>,
     /// The cluster that the peer last responded from; empty if unknown.
     #[serde(skip)]

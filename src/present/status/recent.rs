@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::message::{Event, Reason, Severity, State};
@@ -12,21 +13,27 @@ use crate::observe::view::EpochFacts;
 pub(crate) const RECENT_MAX: usize = 30;
 
 /// A recent event.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct RecentEvent {
     /// The time of the event. RFC 3339, UTC.
     pub(crate) at: String,
+    /// The code of the check.
     pub(crate) check: String,
+    /// The name of the meta group.
     pub(crate) group: String,
     /// The name of the peer; `_` for a whole group.
     pub(crate) name: String,
     /// The state of the incident after this event.
     pub(crate) state: State,
+    /// Why the event was sent.
     pub(crate) reason: Reason,
+    /// The severity of the alert.
     pub(crate) severity: Severity,
+    /// The ID of the incident.
     pub(crate) incident: String,
     /// The number of the event within the incident.
     pub(crate) seq: u64,
+    /// What happened, on one line.
     pub(crate) summary: String,
 }
 
@@ -54,12 +61,13 @@ impl RecentEvents {
 }
 
 /// The counts of epochs (polls) and server replies since the watcher started.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Totals {
+    /// All polls.
     pub(crate) epochs: u64,
-    /// Epochs that yielded no information about the system.
+    /// Polls that yielded no information about the system.
     pub(crate) blind_epochs: u64,
-    /// Epochs that finished normally with usable data, even if some servers did not respond.
+    /// Polls that finished normally with usable data, even if some servers did not respond.
     pub(crate) complete_epochs: u64,
     /// Replies that were used.
     pub(crate) replies: u64,

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -18,35 +19,51 @@ use crate::message::{ActiveAlert, AssetImpact, CauseKind, Event, LIST_MAX, Sever
 use crate::publish::event::Outgoing;
 use causes::CauseHistory;
 
-/// An incident. Its times are RFC 3339, UTC.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// An incident. Its times are RFC 3339, UTC. Its `severity`, `fired`, `cause`, `rule`, `summary` and
+/// `impact` describe it at its worst.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct IncidentRecord {
+    /// The ID of the incident.
     pub(crate) incident: String,
+    /// The code of the check.
     pub(crate) check: String,
+    /// The name of the meta group.
     pub(crate) group: String,
+    /// The peer's ID; absent for a whole group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) peer: Option<String>,
     /// The name of the peer; `_` for a whole group.
     pub(crate) name: String,
+    /// When the incident began.
     pub(crate) since: String,
+    /// When the incident ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ended: Option<String>,
+    /// How long the incident lasted, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) duration_ms: Option<u64>,
-    /// Whether the watchers lost track of the incident without seeing it resolve.
+    /// Whether the incident's end wasn't observed, because the watchers lost their state.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) end_unknown: bool,
-    /// The incident's most recent outages.
+    /// The incident's last 16 outages, such as the individual crashes of a crash loop. An alert that fires
+    /// again within `--flap-window` is added to the same incident as another period.
     pub(crate) periods: Vec<OutagePeriod>,
+    /// How often the incident has reopened or paged again.
     pub(crate) flaps: u32,
+    /// The IDs under which other watchers or earlier pages reported the incident.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) merged: BTreeSet<String>,
 
-    // These five fields come from the incident's last event.
+    /// The `seq` of the incident's latest event.
     pub(crate) seq: u64,
+    /// The time of the incident's latest event.
     pub(crate) updated: String,
+    /// The `state` of the incident's latest event.
     pub(crate) state: State,
+    /// The `reason` of the incident's latest event.
     pub(crate) reason: String,
+    /// Whether the peer was part of a lost quorum and didn't restart, so that it may only have been
+    /// unreachable.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     kept_running: bool,
 
@@ -60,14 +77,15 @@ pub(crate) struct IncidentRecord {
     /// The incident's largest impact on streams and consumers, as counts without names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) impact: Option<AssetImpact>,
-    /// The incident's last event and the events that best describe its fault, as published JSON, keyed by
-    /// `seq`.
+    /// The incident's last event and the events that best describe its fault, keyed by `seq`. Present only
+    /// if the request set `events`. See `metawatch schema event` for their fields.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<u64, serde_json::Value>")]
     pub(crate) events: BTreeMap<u64, Arc<RawValue>>,
 }
 
 /// The severity, cause and summary from the most informative event of an incident or outage.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Description {
     /// The `seq` of the event that this description was taken from; 0 if that event doesn't describe the
     /// fault, as with a resolution.
@@ -76,13 +94,17 @@ pub(crate) struct Description {
     /// `seq` at that time. Events with a lower `seq` can't override the choice.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     chosen_at: Option<u64>,
+    /// The severity of the alert.
     pub(crate) severity: Severity,
     /// Whether the alert fired, rather than only being suspected.
     pub(crate) fired: bool,
+    /// The probable cause, as in an event's `cause.kind`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<String>,
+    /// The row of the check's rule table that gave the verdict, as in `crashed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rule: Option<String>,
+    /// What happened, on one line.
     pub(crate) summary: String,
     /// For a lost quorum, how many peers responded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -110,7 +132,7 @@ impl Description {
 }
 
 /// One outage within an incident. In a crash loop, the alert stays open between outages.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct OutagePeriod {
     /// How many times the incident had reopened when this outage began.
     flap: u32,
@@ -120,11 +142,13 @@ pub(crate) struct OutagePeriod {
     /// The `seq` of the event that reported the server as running again while the alert stayed open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     returned_seq: Option<u64>,
+    /// When the outage began.
     pub(crate) since: String,
     /// When the peer last responded. All outages in a crash loop share the alert's `since`, so the later
     /// outages use this as their start time. Set only in a record made from a single event.
     #[serde(skip)]
     silent_since: Option<String>,
+    /// When the outage ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ended: Option<String>,
     /// This outage's description. Absent if it is the only outage, which uses the incident's description.

@@ -146,7 +146,25 @@ OK does not mean that a restart is safe. Use ok-to-stop before a restart,
 because stopping a server while replicas are catching up can lose messages.
 
 Some checks (META_003, META_007, META_102, META_103, SERVER_008) look at changes
-over time and need a running watcher: metawatch run, or view --watch.";
+over time and need a running watcher: metawatch run, or view --watch.
+
+Without a watcher, a server that froze minutes ago looks like one that crashed, and a stuck server gives \
+only WARNING. So does a stream that is unavailable on running servers, because it may be electing a leader, \
+unless a replica has a write error or has stopped.
+
+During a fault, it can wait up to 22 s to be sure, unless you set --deadline.
+
+It runs each server's health check. It also lists all streams, which is expensive if you have many, unless \
+it finds no other problem and a watcher's inventory shows that all are healthy. That inventory can be \
+5 minutes old, so run `metawatch impact` for a fresh look.
+
+The Nagios performance data labels are peers, online, quorum, failures_left, offline, suspected, silent, \
+not_current, lag, servers and elapsed. With several meta groups, they are prefixed with the group, as in \
+hub.peers. For the JSON fields, run `metawatch schema check`.
+
+With --from, the file can be gzipped. Text must be UTF-8, or UTF-16 with a byte order mark. A report or an \
+excerpt of /jsz with its meta_cluster can be pasted from a ticket, up to 250 KiB, and the text around it is \
+ignored. Create a report with --no-compact, or the nats CLI shortens the server names in it.";
 
 pub(crate) const VIEW: &str = "\
 Examples:
@@ -163,6 +181,9 @@ Examples:
 
 Keys with --watch: q quit, p pause, s sort, o only problems, d details, arrows scroll, ? help.
 
+To see the peer IDs and full server names, pipe the output. For the JSON fields, run `metawatch schema view`, \
+or `metawatch schema status` for --watch.
+
 It exits with 0 even if a server is offline, and with 1 if it has no data to show.";
 
 pub(crate) const REPLAY: &str = "\
@@ -178,6 +199,7 @@ Examples:
 
 JSON lines are {\"at\":…,\"subject\":…,\"headers\":{…},\"event\":{…}}: what `metawatch run` would have published.
 A line that cannot be read is reported on stderr and skipped.
+Late replies aren't recorded, so a server that always replied late is reported as stuck.
 It exits with 0, or with 1 when the file cannot be read or contains no polls.";
 
 pub(crate) const LISTEN: &str = "\
@@ -194,7 +216,7 @@ Examples:
 
 Alerts that were already open, or were missed while the connection was down, are printed as soon as \
 two heartbeats list them, and count towards --count. With --format json, such a line has \"incident\" \
-instead of \"headers\" and \"event\".
+instead of \"headers\" and \"event\". Duplicates are dropped. If the heartbeats stop, it prints a warning on stderr.
 
 Exit codes:
   0  enough alerts arrived, or a signal stopped it without --once or --count
@@ -234,8 +256,12 @@ one. Alertmanager resolves it after 5 minutes. In PagerDuty, resolve it yourself
 It exits with 0 on SIGINT and SIGTERM, and with 1 when it cannot start or when a test is not accepted.";
 
 pub(crate) const SCHEMA: &str = "\
-Example:
-  metawatch schema > alert-event.schema.json";
+Examples:
+  metawatch schema > alert-event.schema.json
+  metawatch schema heartbeat
+  metawatch schema ok-to-stop | jq '.properties | map_values(.description)'
+
+Each schema describes every field. Later releases may add fields and values.";
 
 pub(crate) const COMPLETIONS: &str = "\
 Examples:

@@ -42,7 +42,10 @@ Examples:
   metawatch history --context system
   metawatch history --context system --since 24h --format json
 
-This needs a running watcher, which keeps up to 1,000 incidents for 30 days.";
+This needs a running watcher, which keeps up to 1,000 incidents for 30 days.
+If an outage had several causes, it shows the one that lasted longest. A server
+that was unreachable during a lost quorum, but never restarted, is named only in
+the lost quorum's entry. For the JSON fields, run `metawatch schema history`.";
 
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {

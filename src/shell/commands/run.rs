@@ -45,6 +45,9 @@ pub(crate) struct RunArgs {
     #[arg(long, env = "METAWATCH_SYSTEM", value_name = "NAME", value_parser = SystemId::parse)]
     system: Option<SystemId>,
     /// Append every poll to this file, as a recording for `metawatch replay`
+    ///
+    /// It grows by about 1 kB per server per poll, and may be a pipe. For logrotate, move the file and send
+    /// SIGHUP. A slow or full disk pauses the recording, but never the watcher
     #[arg(long, env = "METAWATCH_RECORD", value_name = "FILE", hide_short_help = true)]
     record: Option<PathBuf>,
     /// Serve a status page, /metrics, /healthz and /readyz on this port of localhost. To serve the metrics and

@@ -18,6 +18,7 @@ use async_nats::subject::Subject;
 use async_nats::{Client, Message, SubscribeError, Subscriber};
 use bytes::Bytes;
 use futures_util::StreamExt;
+use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -39,6 +40,7 @@ use crate::publish::event::heartbeat::worst_first;
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{LinkEvent, Operation};
 use micro::{Endpoint, MicroService, PendingRequest, QUEUE, Response, ServiceError, Verb};
+pub(in crate::shell) use query::ANONYMOUS_FIELDS;
 use query::AssetQuery;
 use rounds::RequestQueue;
 pub(crate) use rounds::Rounds;
@@ -142,21 +144,29 @@ struct ErrorCounts {
     malformed: AtomicU64,
 }
 
-/// The active alerts, as the service reports them.
-#[derive(Debug, Serialize)]
-struct AlertsReply<'a> {
+/// The open alerts, and the meta groups that the watcher knows.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(in crate::shell) struct AlertsReply<'a> {
+    /// The version of this format.
     v: u32,
-    /// When the last epoch ended.
+    /// When the last poll ended. RFC 3339, UTC.
     timestamp: &'a str,
+    /// The overall result of the last poll.
     status: Status,
+    /// The result of the last poll, on one line.
     summary: &'a str,
     /// How many incidents are open.
     incidents: usize,
+    /// Up to 1,000 open alerts. The 16 most severe, and any META_109, include their summary and advice.
     alerts: Vec<Extended<ActiveAlert, AlertExplanation>>,
+    /// The meta groups.
     groups: Vec<KnownGroup>,
+    /// The watcher that replied.
     monitor: &'a Monitor,
+    /// The ID of the system.
     #[serde(skip_serializing_if = "Option::is_none")]
     system: Option<&'a str>,
+    /// The watcher's `--planned-grace`, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     planned_grace_ms: Option<u64>,
 }

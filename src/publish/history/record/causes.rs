@@ -4,6 +4,7 @@
 //! its routes are back, and an operator may kill a server that hangs. So the cause that was reported for the
 //! longest time is kept, unless a later one has proved it wrong.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Description, duration_ms};
@@ -14,11 +15,11 @@ use crate::message::CauseKind;
 const CAUSES_MAX: usize = 4;
 
 /// The causes of an ongoing outage, in the order in which they were reported.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct CauseHistory(Vec<CauseSpan>);
 
 /// A series of consecutive events that reported the same cause.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 struct CauseSpan {
     /// The timestamp of the first event that reported this cause.
     at: String,

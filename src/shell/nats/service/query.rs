@@ -16,7 +16,7 @@ use crate::present::asset_reports::ImpactList;
 
 /// The JSON fields of a stream or consumer that are kept with `--no-asset-names`. Free-text reasons aren't
 /// among them, because they can contain names.
-const ANONYMOUS_FIELDS: [&str; 8] =
+pub(in crate::shell) const ANONYMOUS_FIELDS: [&str; 8] =
     ["group", "state", "replicas", "online", "in_sync", "needed", "loses_messages", "broken"];
 
 /// A parsed `impact` or `ok-to-stop` request.
