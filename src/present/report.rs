@@ -33,7 +33,8 @@ pub(crate) use numbers::GroupNumbers;
 /// How many findings are printed with details.
 const FINDINGS_MAX: usize = 20;
 
-/// The result of `check`, and the input to each of its output formats.
+/// The result of `check`.
+// This is also the input to its other output formats.
 #[derive(Clone, Copy, Serialize, JsonSchema)]
 pub(crate) struct Report<'a> {
     #[serde(flatten)]

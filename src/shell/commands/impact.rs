@@ -30,8 +30,9 @@ Examples:
 Streams whose replicas are all offline are known only to a running watcher,
 which this command queries. Without one, the counts are marked \"at least\".
 
-A stream is not listed during the few seconds in which it elects a leader. One
-that was deleted just before its only server failed is listed until it returns.
+A stream is not listed during the few seconds in which it elects a leader. If a
+stream was deleted just before its only server failed, it is listed until that
+server returns.
 
 It exits with 0 even if streams are down, and with 1 if it cannot list them.
 For the JSON fields, run `metawatch schema impact`.";
