@@ -13,4 +13,4 @@ pub(crate) mod stamp;
 pub(crate) mod system_id;
 mod unknown;
 
-pub(crate) use unknown::if_known;
+pub(crate) use unknown::{allow_later_values, if_known};

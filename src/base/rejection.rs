@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Whether all servers or only some reject the watcher's credentials, while none accepts them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
-#[schemars(transform = crate::message::allow_later_values)]
+#[schemars(transform = crate::base::allow_later_values)]
 pub enum Rejection {
     /// Every server that is expected to respond rejects the credentials.
     #[serde(rename = "by_all")]

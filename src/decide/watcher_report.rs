@@ -63,7 +63,7 @@ pub(crate) struct KnownGroup {
 /// Whether a watcher's inventory can vouch for the streams of a meta group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[schemars(transform = crate::message::allow_later_values)]
+#[schemars(transform = crate::base::allow_later_values)]
 pub(crate) enum InventoryState {
     /// Every running peer has listed its streams, and nothing is wrong with them or in doubt.
     Settled,

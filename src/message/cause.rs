@@ -15,7 +15,7 @@ pub struct Cause {
 /// What can happen to a peer or a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[schemars(transform = crate::message::allow_later_values)]
+#[schemars(transform = crate::base::allow_later_values)]
 pub enum CauseKind {
     /// The server was shut down gracefully, or put into lame duck mode.
     Stopping,

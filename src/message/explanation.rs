@@ -20,7 +20,7 @@ pub struct Measure {
 /// What a measured value counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[schemars(transform = crate::message::allow_later_values)]
+#[schemars(transform = crate::base::allow_later_values)]
 pub enum Unit {
     /// Changes of the leader.
     Changes,
@@ -54,7 +54,7 @@ pub struct Diagnosis {
 /// A condition that a server reports and that determines the advice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[schemars(transform = crate::message::allow_later_values)]
+#[schemars(transform = crate::base::allow_later_values)]
 pub enum DiagnosisKind {
     /// JetStream is not enabled in the server's configuration.
     NotConfigured,

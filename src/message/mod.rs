@@ -19,5 +19,4 @@ pub(crate) use heartbeat::BLIND_MAX;
 pub use heartbeat::{ActiveAlert, Heartbeat, Status};
 pub use impact::{AffectedAsset, AssetImpact, Availability, CatchUp, CatchUpState, ImpactCounts};
 pub use pager::{PageChange, Pager};
-pub(crate) use schema::allow_later_values;
 pub use state::{Grounds, Reason, Severity, State};

@@ -29,7 +29,7 @@ impl State {
 /// Why an event was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[schemars(transform = crate::message::allow_later_values)]
+#[schemars(transform = crate::base::allow_later_values)]
 pub enum Reason {
     /// There is evidence of a fault, but it is not confirmed yet.
     Suspected,
@@ -80,7 +80,7 @@ impl Severity {
 /// The basis of a fault: whether the servers reported it or metawatch observed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-#[schemars(transform = crate::message::allow_later_values)]
+#[schemars(transform = crate::base::allow_later_values)]
 pub enum Grounds {
     /// The servers report the fault themselves.
     Reported,

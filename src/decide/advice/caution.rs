@@ -12,7 +12,7 @@ use crate::message::{Advice, CauseKind};
 // A later variant includes the earlier ones. The effect of a reload was measured on 2.10.25 to 2.15.4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[schemars(transform = crate::message::allow_later_values)]
+#[schemars(transform = crate::base::allow_later_values)]
 pub(crate) enum Caution {
     /// "Don't restart yet", because a server's latest messages are only in the page cache, or it would
     /// delete messages when it starts.

@@ -125,7 +125,7 @@ pub(crate) struct BrokenRoute {
 /// A kind of evidence that `ok-to-stop` uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[schemars(transform = crate::message::allow_later_values)]
+#[schemars(transform = crate::base::allow_later_values)]
 pub(crate) enum EvidenceKind {
     /// Which servers run, and follow the meta leader.
     Servers,
