@@ -11,6 +11,7 @@ mod odd_headers;
 mod operator_mode;
 mod pagers;
 mod plain_server;
+mod republish;
 
 use std::path::Path;
 use std::time::Duration;

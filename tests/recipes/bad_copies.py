@@ -15,7 +15,7 @@ from disks import Disk
 from manual import block
 from recipes import AFTER_A_LOSS, ALL, Operator, Recipe
 from saved_streams import (
-    later_messages,
+    later_subjects,
     message,
     publish,
     publish_again,
@@ -65,22 +65,14 @@ async def restore_after_the_start(operator: Operator, is_partial: bool = False) 
     rewritten = f"{bucket.prefix}.later.{max(bucket.acknowledged['later'])}"
     await publish(application, rewritten, b"newer")
 
-    lost = [
-        (stream, saved)
-        for stream in r1_streams
-        for saved in await later_messages(operator, stream.name, f"{SAVED}/{stream.name}")
-    ]
     await recreate_consumers_ahead(operator)
-    for stream, saved in lost:
-        # The application writes each key only once, so any value in the cluster is newer.
-        if stream is not bucket or not await message(application, stream.name, last_by_subj=saved["subject"]):
-            await publish_again(application, saved)
+    lost = sum([await publish_again(operator, stream.name, f"{SAVED}/{stream.name}") for stream in r1_streams])
     newest = await message(application, bucket.name, last_by_subj=rewritten)
     if not lost or base64.b64decode(newest["data"]) != b"newer":
         raise Failed("the repair of the disk lost nothing, or the bucket's newer value was overwritten")
     for stream in r1_streams:
         stream.is_paused = False
-    operator.notes.append(f"{len(lost)} messages were only in the copy")
+    operator.notes.append(f"{lost} messages were only in the copy")
 
 
 async def restore_beside_publishers(operator: Operator) -> None:
@@ -97,19 +89,11 @@ async def restore_beside_publishers(operator: Operator) -> None:
             stream.is_paused = True
         await traffic.pause()
         names = (*(stream.name for stream in r1_streams), "KV_BUSY1")
-        lost = {name: await later_messages(operator, name, f"{SAVED}/{name}") for name in names}
         await recreate_consumers_ahead(operator, or_all_of=names)
-        for name, messages in lost.items():
-            # The copy has superseded revisions too, so the keys to skip must be known before the first is published.
-            newest = {saved["subject"]: saved["time"] for saved in messages if name.startswith("KV_")}
-            current = {key: await message(application, name, last_by_subj=key) for key in newest}
-            skipped = {key for key, time in newest.items() if current[key].get("time", "") > time}
-            for saved in messages:
-                if saved["subject"] not in skipped:
-                    await publish_again(application, saved)
+        lost = {name: await publish_again(operator, name, f"{SAVED}/{name}") for name in names}
     for stream in r1_streams:
         stream.is_paused = False
-    operator.notes.append(f"published again: { {name: len(it) for name, it in lost.items() if it} }")
+    operator.notes.append(f"published again: { {name: count for name, count in lost.items() if count} }")
 
 
 async def in_pod(operator: Operator, commands: str, server: str = "s3", fault: str = "") -> tuple[bool, str]:
@@ -208,7 +192,7 @@ async def rejoin_after_a_removal(operator: Operator) -> None:
         await operator.await_catch_up(AFTER_A_LOSS)
     for name in ARCHIVES:
         [directory] = saved.glob(f"*/streams/{name}")
-        if len(await later_messages(operator, name, str(directory))) != ARCHIVED:
+        if len(await later_subjects(operator, name, str(directory))) != ARCHIVED:
             raise Failed(f"{name} has lost messages")
 
 

@@ -7,13 +7,12 @@ import re
 import signal
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import nats
 from busy import BUSY_STREAMS, busy
 from disks import Disk
 from recipes import AFTER_A_LOSS, ALL, Operator, Recipe
-from saved_streams import later_messages, publish, publish_again
+from saved_streams import publish, publish_again
 from servers import HOST, Failed, free_port, until
 from write_errors import FILE_STREAMS, finish, wait_for_page
 
@@ -137,8 +136,8 @@ def script(operator: Operator) -> str:
     return f'PATH="{operator.servers.binary.parent}:$PATH" ROUTE={HOST}:{free_port()} {SCRIPT} APP copies/*'
 
 
-async def save_a_recreated_stream(operator: Operator) -> list[dict[str, Any]]:
-    """An application that is still running has created a stream again. Returns its new messages."""
+async def save_a_recreated_stream(operator: Operator) -> str:
+    """An application that is still running has created a stream again. Backs it up, and returns its name."""
     servers, application, stream = operator.servers, operator.application, operator.streams("LIMITS", 3)[0]
     await application.insist(f"STREAM.CREATE.{stream.name}", stream.config)
     await publish(application, f"{stream.prefix}.later.{10**6}", b"message")
@@ -147,7 +146,7 @@ async def save_a_recreated_stream(operator: Operator) -> list[dict[str, Any]]:
     if has_succeeded or f"EXISTS {stream.name}" not in output or await stream_names(operator) != {stream.name}:
         raise Failed(f"the script has not stopped for an existing stream:\n{output}")
     await servers.run(f"nats backup stream {stream.name} recreated --no-consumers && nats stream rm {stream.name} --force", "app")
-    return await later_messages(operator, stream.name, "recreated", is_backup=True)
+    return stream.name
 
 
 async def run_script(operator: Operator) -> str:
@@ -193,15 +192,14 @@ async def create_missing_consumers(operator: Operator, output: str) -> None:
 
 async def restore(operator: Operator) -> None:
     await form_an_empty_group(operator)
-    new_messages = await save_a_recreated_stream(operator)
+    recreated = await save_a_recreated_stream(operator)
     output = await run_script(operator)
     if re.search(r"(?m)^OTHER ", output):
         raise Failed(f"the script has taken a replica for another stream:\n{output}")
     await create_missing_consumers(operator, output)
     # A page for deleted orphans blocks this for 10 minutes.
     await operator.await_catch_up(AFTER_A_LOSS)
-    for saved in new_messages:
-        await publish_again(operator.application, saved)
+    await publish_again(operator, recreated, "recreated", is_backup=True)
     for stream in re.findall(r"(?m)^INTEREST (\S+)", output):
         await operator.edit_one(stream, "--retention interest")
 
@@ -339,8 +337,7 @@ async def recover_after_two_restarts(operator: Operator, has_backup: bool = Fals
         if "single" in each.consumer_configs and not await application.ask(f"CONSUMER.INFO.{each.name}.single"):
             request = {"stream_name": each.name, "config": each.consumer_configs["single"]}
             await application.insist(f"CONSUMER.DURABLE.CREATE.{each.name}.single", request)
-    for saved in await later_messages(operator, stream.name, others[stream.name]):
-        await publish_again(application, saved)
+    await publish_again(operator, stream.name, others[stream.name])
     await operator.await_catch_up(AFTER_A_LOSS)
     for each in operator.streams():
         each.is_paused = False

@@ -13,7 +13,7 @@ import nats
 from application import Application, Stream
 from manual import block
 from recipes import ALL, Operator, Recipe, run_restart_script
-from saved_streams import later_messages, publish_again, recreate_consumers_ahead
+from saved_streams import publish_again, recreate_consumers_ahead
 from servers import ACCOUNTS, Failed, until
 
 # The first stream belongs on s3, and the second is moved to another server. Clients of s3 declare the first three.
@@ -90,14 +90,12 @@ async def rejoin_after_running_standalone(operator: Operator) -> None:
     await operator.await_catch_up()
     for stream in declared:
         stream.is_paused = True
-    lost = [await later_messages(operator, it.name, f"saved/jetstream/APP/streams/{it.name}") for it in declared]
     await recreate_consumers_ahead(operator)
-    for stream, messages in zip(declared, lost, strict=True):
-        for message in messages:
-            await publish_again(operator.application, message)
+    for stream in declared:
+        count = await publish_again(operator, stream.name, f"saved/jetstream/APP/streams/{stream.name}")
         stream.is_paused = False
         stored = len(stream.acknowledged["standalone"])
-        operator.notes.append(f"{stream.name}: {stored} messages stored standalone, {len(messages)} published again")
+        operator.notes.append(f"{stream.name}: {stored} messages stored standalone, {count} published again")
     # The backlog is then read from the replica that was rebuilt.
     await operator.let_lead("s3", "stream", declared[2].name)
     await operator.let_lead("s3", "consumer", declared[2].name, "later")

@@ -11,12 +11,7 @@ import nats
 from bad_copies import in_pod
 from manual import block
 from recipes import AFTER_A_LOSS, Operator, Recipe
-from saved_streams import (
-    later_messages,
-    publish_again,
-    reader,
-    recreate_consumers_ahead,
-)
+from saved_streams import publish_again, reader, recreate_consumers_ahead
 from servers import Failed, group, until
 
 STREAMS = (("LIMITS", "file", 1), ("QUEUE", "file", 1), ("LIMITS", "file", 3))
@@ -144,7 +139,7 @@ def has_copy(operator: Operator, stream: str) -> bool:
 async def recover(operator: Operator, saved: str, last_acknowledged: int, deleted: set[str]) -> None:
     """Checks the saved copy of the busy stream, restores the application's streams, and waits for s3 to rejoin."""
     if BUSY not in deleted:
-        async with reader(operator, BUSY, f"{saved}/APP/streams/{BUSY}") as copy:
+        async with reader(operator.servers, BUSY, f"{saved}/APP/streams/{BUSY}") as copy:
             state = (await copy.insist(f"STREAM.INFO.{BUSY}"))["state"]
         if not state["messages"] == state["last_seq"] >= last_acknowledged:
             raise Failed(f"{last_acknowledged} messages were acknowledged, but the saved store has {state}")
@@ -153,11 +148,9 @@ async def recover(operator: Operator, saved: str, last_acknowledged: int, delete
     streams = [stream for stream in operator.streams(replicas=1) if stream.name not in deleted]
     for stream in streams:
         stream.is_paused = True
-    lost = [await later_messages(operator, it.name, f"{saved}/APP/streams/{it.name}") for it in streams]
     await recreate_consumers_ahead(operator, or_all_of=tuple(stream.name for stream in streams))
-    for stream, messages in zip(streams, lost, strict=True):
-        for message in messages:
-            await publish_again(operator.application, message)
+    for stream in streams:
+        await publish_again(operator, stream.name, f"{saved}/APP/streams/{stream.name}")
         stream.is_paused = False
 
 

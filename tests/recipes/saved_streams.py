@@ -1,17 +1,21 @@
 """The steps of `late-restore` that read a saved stream, and publish its messages again."""
 
-import base64
 import contextlib
 import json
+import re
 import shlex
+import sys
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
 import nats
 from application import Application
 from manual import block
 from recipes import Operator
-from servers import HOST, Failed
+from servers import HOST, Failed, Servers
+
+SCRIPT = Path(__file__).resolve().parents[2] / "examples/deploy/republish.py"
 
 
 async def message(application: Application, stream: str, **selector: object) -> dict[str, Any]:
@@ -25,24 +29,17 @@ async def publish(application: Application, subject: str, payload: bytes, header
         raise Failed(f"{subject}: {reply.data.decode()}")
 
 
-async def publish_again(application: Application, saved: dict[str, Any]) -> None:
-    lines = base64.b64decode(saved.get("hdrs", "")).decode().splitlines()[1:]
-    headers = dict(line.split(": ", 1) for line in lines if line and not line.startswith("Nats-Expected-"))
-    await publish(application, saved["subject"], base64.b64decode(saved["data"]), headers or None)
-
-
 @contextlib.asynccontextmanager
-async def reader(operator: Operator, stream: str, saved: str, is_backup: bool = False) -> AsyncIterator[Application]:
+async def reader(servers: Servers, stream: str, saved: str, is_backup: bool = False) -> AsyncIterator[Application]:
     """Loads a stream's directory or backup into a standalone server, and connects to that."""
-    servers = operator.servers
     commands = block("load-copy", "nats-server").replace("127.0.0.1", HOST)
     if is_backup:
         commands += f"reader backup restore stream {saved} --replicas 1"
     else:
         commands += block("load-copy", "SAVED", NAME=stream, SAVED=saved)
-    script = shlex.quote(f"{commands}\nstatus=$?; echo $! > reader.pid; exit $status")
+    loading = shlex.quote(f"{commands}\nstatus=$?; echo $! > reader.pid; exit $status")
     try:
-        await servers.run(f'PATH="{servers.binary.parent}:$PATH" bash -c {script} >> reader.log 2>&1', "app")
+        await servers.run(f'PATH="{servers.binary.parent}:$PATH" bash -c {loading} >> reader.log 2>&1', "app")
         copy = Application(await nats.connect(f"nats://{HOST}:4333"), (), ())
         try:
             yield copy
@@ -52,16 +49,27 @@ async def reader(operator: Operator, stream: str, saved: str, is_backup: bool = 
         await servers.attempt('kill -KILL "$(cat reader.pid)"; sleep 0.5; rm -rf reader')
 
 
-async def later_messages(operator: Operator, stream: str, saved: str, is_backup: bool = False) -> list[dict[str, Any]]:
-    """Returns what the copy has after the last message that is the same in the cluster, or else all of it."""
-    async with reader(operator, stream, saved, is_backup) as copy:
-        state, later = (await copy.insist(f"STREAM.INFO.{stream}"))["state"], []
-        for sequence in range(state["last_seq"], max(state["first_seq"], 1) - 1, -1):
-            if found := await message(copy, stream, seq=sequence):
-                if found == await message(operator.application, stream, seq=sequence):
-                    break
-                later.append(found)
-    return later[::-1]
+def script(stream: str, options: str = "") -> str:
+    # The commands run in an environment of their own, which could lack the path to nats-py.
+    python = f"env PYTHONPATH={shlex.quote(str(Path(nats.__file__).parents[1]))} {shlex.quote(sys.executable)}"
+    return f"{python} {shlex.quote(str(SCRIPT))} {stream} --copy nats://{HOST}:4333 {options}"
+
+
+async def later_subjects(operator: Operator, stream: str, saved: str) -> list[str]:
+    """Returns the subject of each message that the script's preview lists as later, even if it then refuses."""
+    servers = operator.servers
+    async with reader(servers, stream, saved):
+        _, output = await servers.attempt(script(stream), "app")
+    if f"listed in {stream}.preview" not in output:
+        raise Failed(output)
+    return [json.loads(line.split()[2]) for line in (servers.folder / f"{stream}.preview").read_text().splitlines()]
+
+
+async def publish_again(operator: Operator, stream: str, saved: str, is_backup: bool = False) -> int:
+    """Runs the script, and returns how many messages it has published."""
+    async with reader(operator.servers, stream, saved, is_backup):
+        output = await operator.servers.run(script(stream, "--publish"), "app")
+    return sum(map(int, re.findall(r"(?m)^Published (\d+)", output)))
 
 
 async def recreate_consumers_ahead(operator: Operator, or_all_of: tuple[str, ...] = ()) -> None:

@@ -5,7 +5,7 @@ import signal
 
 from recipes import AFTER_A_LOSS, ALL, Operator, Recipe
 from saved_streams import (
-    later_messages,
+    later_subjects,
     publish,
     publish_again,
     recreate_consumers_ahead,
@@ -66,12 +66,11 @@ async def rebuild_the_replica_ahead(operator: Operator) -> None:
         await servers.start("s3")
         await operator.await_catch_up(AFTER_A_LOSS)
     await asyncio.sleep(10)
-    lost = await later_messages(operator, STREAM, f"saved/{STREAM}")
+    lost = await later_subjects(operator, STREAM, f"saved/{STREAM}")
     await recreate_consumers_ahead(operator)
-    if sum(saved["subject"] == f"{STREAM}.other" for saved in lost) != ONLY_ON_S3:
+    if lost.count(f"{STREAM}.other") != ONLY_ON_S3:
         raise Failed(f"the moved directory has only {len(lost)} later messages")
-    for saved in lost:
-        await publish_again(operator.application, saved)
+    await publish_again(operator, STREAM, f"saved/{STREAM}")
     operator.notes.append(f"{len(lost)} messages were only on s3")
 
 

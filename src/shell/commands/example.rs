@@ -50,6 +50,7 @@ const EXAMPLES: &[Example] = examples! {
         "stream-last.json": "a stream with the last state of each alert",
         "rolling-restart.sh": "a rolling restart that waits for ok-to-stop",
         "restore-streams.sh": "restores streams after the meta log was deleted",
+        "republish.py": "publishes messages again from a copy of a stream",
         "Containerfile": "a container image for metawatch",
         "kubernetes/nats-values.yaml": "sidecars for the NATS Helm chart",
         "kubernetes/deployment.yaml": "a StatefulSet of two watchers",

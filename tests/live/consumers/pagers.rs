@@ -41,13 +41,24 @@ fn succeeds(program: &str, arguments: &[&str], dir: &Path) -> bool {
 
 /// Returns the command for `alerts.py`, if Python and its client library are available.
 fn python() -> Option<Command> {
+    python_with_client(&consumer("alerts.py"))
+}
+
+/// Returns the command for a test in `tests/recipes`, if Python, its client library and the nats CLI are available.
+pub(super) fn recipe(name: &str) -> Option<Command> {
+    let _alone = INSTALLING.lock().unwrap();
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recipes").join(name);
+    python_with_client(&script).filter(|_| succeeds("nats", &["--version"], Path::new(".")))
+}
+
+fn python_with_client(script: &Path) -> Option<Command> {
     let dir = libraries("python");
     let site = dir.display().to_string();
     let installed = ["nats", "nkeys"].iter().all(|package| dir.join(package).is_dir())
         || succeeds("python3", &["-m", "pip", "install", "--quiet", "--target", &site, PYTHON_CLIENT], &dir);
     installed.then(|| {
         let mut command = Command::new("python3");
-        command.env("PYTHONPATH", dir).arg(consumer("alerts.py"));
+        command.env("PYTHONPATH", dir).arg(script);
         command
     })
 }

@@ -1,0 +1,606 @@
+#!/usr/bin/env python3
+"""Publishes the messages again that are only in a copy of a stream.
+
+Read `metawatch explain late-restore` first, which says when to run it. It needs Python 3.11 or later:
+
+  pip install 'nats-py[nkeys]==2.17.0'
+  NATS_URL=nats://host1:4222 NATS_USER=app NATS_PASSWORD=... python3 republish.py ORDERS
+
+Connect as a user in the stream's account, with NATS_URL and either NATS_USER and NATS_PASSWORD, or NATS_CREDS.
+For TLS, set NATS_CA, NATS_CERT and NATS_KEY as needed. The contexts of the nats CLI are not read.
+
+Without --publish, it changes nothing on the servers. It lists each later message in STREAM.preview, and records its
+progress in STREAM.progress, so run it again in the same directory to resume.
+
+Messages get new sequences and times, so their max_age and TTL begin again. They keep their headers, except
+Nats-Expected-* and Nats-Batch-*, and get a new Nats-Expected-Last-Sequence, which keeps out duplicates.
+
+It exits with 1 if it refuses or is interrupted.
+"""
+
+import argparse
+import asyncio
+import base64
+import json
+import os
+import re
+import ssl
+import sys
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from pathlib import Path
+from typing import Any, TypeVar
+
+import nats
+from nats.aio.client import Client
+
+Json = dict[str, Any]
+Headers = list[tuple[str, str]]
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
+TIMEOUT = 30
+NO_MESSAGE = 10037
+WRONG_LAST_SEQUENCE = 10071
+GUARD = "Nats-Expected-Last-Sequence"
+# Where `metawatch explain load-copy` puts the copy's consumers.
+SAVED_CONSUMERS = "reader/jetstream/$G/streams/{}/saved-obs"
+SECONDS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "": 1, "m": 60, "h": 3600}
+
+PUBLISH = "publish"
+NO_ROLLUP = "publish without Nats-Rollup, which would delete newer messages"
+NEWER = "skip, because the key was written or deleted later"
+ACKNOWLEDGED = "skip, because the copy's consumers have acknowledged it"
+EXPIRED = "skip, because it has passed its max_age or TTL"
+SOURCED = "skip, because it was sourced from another stream"
+
+
+class Stop(Exception):
+    """The script cannot safely continue, for the reason in the text."""
+
+
+@dataclass(slots=True)
+class Message:
+    sequence: int
+    time: str
+    subject: str
+    # None if nats-py cannot send them unchanged.
+    headers: Headers | None
+    size: int
+    data: bytes
+
+    def header(self, name: str) -> str:
+        return next((value for key, value in self.headers or [] if key == name), "")
+
+
+class RepeatableHeaders(dict[str, str]):
+    """nats-py sends whatever `items` returns, and a plain dict would keep only one value of a repeated header."""
+
+    def __init__(self, pairs: Headers) -> None:
+        super().__init__(pairs)
+        self.pairs = pairs
+
+    def items(self) -> Any:
+        return self.pairs
+
+
+def parse_headers(block: bytes) -> Headers | None:
+    try:
+        lines = [line.partition(":") for line in block.decode().split("\r\n")[1:] if line]
+    except UnicodeDecodeError:
+        return None
+    if not all(colon and re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", key, re.ASCII) for key, colon, _ in lines):
+        return None
+    return [(key, value.strip()) for key, _, value in lines]
+
+
+def headers_to_send(message: Message, verdict: str) -> Headers:
+    dropped = ("Nats-Expected-", "Nats-Batch-", *(["Nats-Rollup"] if verdict == NO_ROLLUP else []))
+    return [(key, value) for key, value in message.headers or [] if not key.startswith(dropped)]
+
+
+def content(message: Message) -> tuple[str, bytes, Headers]:
+    """Returns what publishing a message again never changes."""
+    return message.subject, message.data, [it for it in headers_to_send(message, NO_ROLLUP) if it[0] != "Nats-Msg-Id"]
+
+
+def wire_size(message: Message, headers: Headers) -> int:
+    lines = "".join(f"{key}: {value}\r\n" for key, value in headers)
+    return message.size + (len(f"NATS/1.0\r\n{lines}\r\n".encode()) if headers else 0)
+
+
+def seconds(timestamp: str) -> float:
+    return datetime.fromisoformat(timestamp).timestamp()
+
+
+def matches(pattern: str, subject: str) -> bool:
+    wanted, tokens = pattern.split("."), subject.split(".")
+    if wanted[-1] == ">" and len(tokens) >= len(wanted):
+        wanted, tokens = wanted[:-1], tokens[: len(wanted) - 1]
+    return len(wanted) == len(tokens) and all(it in ("*", token) for it, token in zip(wanted, tokens, strict=True))
+
+
+def receives(consumer: Json, subject: str) -> bool:
+    filters = consumer.get("filter_subjects") or [consumer.get("filter_subject") or ">"]
+    return any(matches(it, subject) for it in filters)
+
+
+class Ticker:
+    """Prints a line of progress every 5 seconds."""
+
+    def __init__(self) -> None:
+        self.last = time.monotonic()
+
+    def show(self, text: str) -> None:
+        if time.monotonic() > self.last + 5:
+            self.last = time.monotonic()
+            print(text, file=sys.stderr, flush=True)
+
+
+class Stream:
+    """The stream in the cluster, or its copy on the standalone server."""
+
+    def __init__(self, client: Client, name: str, place: str, parallel: int) -> None:
+        self.client, self.name, self.place, self.parallel = client, name, place, parallel
+        self.config: Json = {}
+        self.state: Json = {}
+
+    async def ask(self, api: str, **request: object) -> Json:
+        try:
+            reply = await self.client.request(f"$JS.API.{api}.{self.name}", json.dumps(request).encode(), TIMEOUT)
+        except nats.errors.Error as error:
+            raise Stop(f"{self.place} did not answer {api} for {self.name} ({error})") from error
+        answer: Json = json.loads(reply.data)
+        if "error" in answer and answer["error"].get("err_code") != NO_MESSAGE:
+            raise Stop(f"{self.name} in {self.place}: {answer['error']['description']}")
+        return answer
+
+    async def refresh(self) -> None:
+        info = await self.ask("STREAM.INFO")
+        self.config, self.state = info["config"], info["state"]
+
+    async def get(self, has_data: bool = False, **selector: object) -> Message | None:
+        found = (await self.ask("STREAM.MSG.GET", **selector)).get("message")
+        if not found:
+            return None
+        data, headers = base64.b64decode(found.get("data", "")), parse_headers(base64.b64decode(found.get("hdrs", "")))
+        return Message(found["seq"], found["time"], found["subject"], headers, len(data), data if has_data else b"")
+
+    async def each(self, items: Sequence[Item], fetch: Callable[[Item], Awaitable[Result]]) -> list[Result]:
+        results: list[Result] = []
+        for start in range(0, len(items), self.parallel):
+            results += await asyncio.gather(*map(fetch, items[start : start + self.parallel]))
+            TICKER.show(f"reading {self.place}: {len(results)} of {len(items)}")
+        return results
+
+    async def read(self, first: int, last: int) -> list[Message]:
+        """Returns the messages in this range without their payloads. The server jumps over deleted sequences."""
+        step = (last - first) // self.parallel + 1
+
+        async def read_part(start: int) -> list[Message]:
+            part, end = list[Message](), min(start + step - 1, last)
+            while start <= end and (found := await self.get(seq=start, next_by_subj=">")) and found.sequence <= end:
+                part.append(found)
+                start = found.sequence + 1
+                TICKER.show(f"reading {self.place}: sequences {first} to {last}")
+            return part
+
+        parts = await asyncio.gather(*map(read_part, range(first, last + 1, step))) if first <= last else []
+        return [message for part in parts for message in part]
+
+    async def consumers(self) -> list[Json]:
+        found: list[Json] = []
+        while True:
+            page = await self.ask("CONSUMER.LIST", offset=len(found))
+            if page.get("missing"):
+                raise Stop(f"these consumers don't answer, so repair them first: {', '.join(page['missing'])}")
+            found += page["consumers"] or []
+            if not page["consumers"] or len(found) >= page["total"]:
+                return found
+
+    def is_keyed(self) -> bool:
+        """Returns whether the last message on a subject is its current value."""
+        return self.name.startswith("KV_") or self.config.get("max_msgs_per_subject") == 1
+
+    def max_size(self) -> int:
+        return min(it for it in (self.client.max_payload, self.config.get("max_msg_size", -1)) if it > 0)
+
+
+TICKER = Ticker()
+
+
+@dataclass
+class SavedConsumer:
+    config: Json
+    delivered: int
+    # Delivered messages that are pending, or have run out of deliveries.
+    unacknowledged: set[int]
+
+
+def varints(data: bytes) -> Iterator[int]:
+    value = shift = 0
+    for byte in data:
+        value, shift = value | (byte & 127) << shift, shift + 7
+        if byte < 128:
+            yield value
+            value = shift = 0
+
+
+def read_consumer(directory: Path, last_sequence: int) -> SavedConsumer:
+    """Reads the files directly, because a standalone server doesn't load replicated consumers.
+
+    The layout is that of `encodeConsumerState` in nats-server. A consumer that cannot be read, or is ahead of the
+    copy, counts as having acknowledged nothing.
+    """
+    try:
+        config, state = json.loads((directory / "meta.inf").read_bytes()), (directory / "o.dat").read_bytes()
+        numbers = varints(state[2:])
+        _, floor, _, delivered, pending = (next(numbers) for _ in range(5))
+        unacknowledged = set()
+        if pending:
+            next(numbers)
+        for _ in range(pending):
+            unacknowledged.add(floor + next(numbers))
+            next(numbers), next(numbers)
+        for _ in range(next(numbers)):
+            # The offset wraps around for a sequence below the ack floor.
+            unacknowledged.add((floor + next(numbers)) % 2**64)
+            next(numbers)
+    except (OSError, ValueError, RuntimeError, StopIteration):
+        return SavedConsumer({}, 0, set())
+    is_usable = state[:2] == b"\x16\x02" and delivered <= last_sequence
+    return SavedConsumer(config, delivered if is_usable else 0, unacknowledged)
+
+
+def is_acknowledged(message: Message, saved: dict[str, SavedConsumer], consumers: list[Json]) -> bool:
+    """A consumer that only the cluster has may have been on another server, and may still need the message."""
+    readers = [it for it in saved.values() if receives(it.config, message.subject)]
+    return (
+        bool(readers)
+        and all(message.sequence <= it.delivered and message.sequence not in it.unacknowledged for it in readers)
+        and not any(it["name"] not in saved and receives(it["config"], message.subject) for it in consumers)
+    )
+
+
+class Progress:
+    """A journal with a line before and after each publish, so that at most one message is in doubt."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        text = path.read_text() if path.exists() else ""
+        # A full disk can cut off the last line.
+        complete = text[: text.rfind("\n") + 1]
+        if complete != text:
+            os.truncate(path, len(complete))
+        entries: list[Json] = [json.loads(line) for line in complete.splitlines()]
+        self.last = entries[-1] if entries else None
+        self.stored = {it["stream_seq"] for it in entries if it["event"] == "stored"}
+
+    def record(self, event: str, message: Message, stream_seq: int) -> None:
+        """`stream_seq` is the last sequence in the cluster, as far as the script knows."""
+        self.last = {"event": event, "seq": message.sequence, "time": message.time, "stream_seq": stream_seq}
+        with self.path.open("a") as file:
+            file.write(json.dumps(self.last) + "\n")
+        if event == "stored":
+            self.stored.add(stream_seq)
+
+
+async def resume(copy: Stream, stream: Stream, progress: Progress, entry: Json) -> int:
+    """Returns the first sequence of the copy that an earlier run has not dealt with."""
+    sequence, before = int(entry["seq"]), int(entry["stream_seq"])
+    message = await copy.get(has_data=True, seq=sequence)
+    is_same_copy = message.time == entry["time"] if message else sequence < copy.state["first_seq"]
+    if not is_same_copy or stream.state["last_seq"] < before:
+        raise Stop(f"{progress.path} is about another copy or stream. To start from the beginning, move it away")
+    if not message or entry["event"] in ("stored", "duplicate"):
+        return sequence + 1
+    if stream.state["last_seq"] == before:
+        return sequence
+    if found := await stream.get(has_data=True, seq=before + 1):
+        # Even after a rejection, which an earlier attempt causes if it arrives late.
+        is_stored = content(found) == content(message)
+    elif entry["event"] == "rejected":
+        is_stored = False
+    else:
+        # It was consumed. With the publishers stopped, a single new message can only be this one.
+        is_stored = stream.state["last_seq"] == before + 1
+        if not is_stored:
+            print(f"Others have published since the interruption, so message {sequence} may arrive twice.")
+    if is_stored:
+        progress.record("stored", message, before + 1)
+    return sequence + is_stored
+
+
+async def later_messages(copy: Stream, stream: Stream) -> list[Message]:
+    """Returns the copy's messages after the last one that has the same sequence and time in the cluster."""
+    state = stream.state
+
+    async def is_shared(message: Message) -> bool:
+        # A drained queue still knows the time of its last message.
+        if (message.sequence, message.time) == (state["last_seq"], state["last_ts"]):
+            return True
+        found = state["first_seq"] <= message.sequence <= state["last_seq"] and await stream.get(seq=message.sequence)
+        return bool(found and found.time == message.time)
+
+    if (copy.state["last_seq"], copy.state["last_ts"]) == (state["last_seq"], state["last_ts"]):
+        return []
+    later: list[Message] = []
+    last, count, first = copy.state["last_seq"], 256, max(copy.state["first_seq"], 1)
+    while last >= first:
+        messages = await copy.read(max(first, last - count + 1), last)
+        shared = [index for index, it in enumerate(await stream.each(messages, is_shared)) if it]
+        if shared:
+            print(f"The last message that both have is {messages[shared[-1]].sequence}.")
+            return messages[shared[-1] + 1 :] + later
+        later, last, count = messages + later, last - count, count * 2
+    print("No message is in both, so the whole copy counts as later. Consumers may have processed some of it.")
+    return later
+
+
+def ttl_of(message: Message) -> float:
+    parts = re.findall(r"([\d.]+)([a-zµ]*)", message.header("Nats-TTL"))
+    return sum(float(number) * SECONDS[unit] for number, unit in parts)
+
+
+async def newest_by_subject(stream: Stream, later: list[Message]) -> dict[str, Message]:
+    """Returns the cluster's last message on each subject where publishing could replace it."""
+    is_limited = stream.is_keyed() or stream.config.get("max_msgs_per_subject", -1) > 0
+    subjects = list({it.subject for it in later if is_limited or it.header("Nats-Rollup")})
+    return {it.subject: it for it in await stream.each(subjects, lambda it: stream.get(last_by_subj=it)) if it}
+
+
+def judge(
+    stream: Stream, later: list[Message], newest: dict[str, Message], own: set[int], is_done: Callable[[Message], bool]
+) -> Iterator[tuple[Message, str]]:
+    """Decides what to do with each message. `own` has the sequences that earlier runs have published."""
+    revisions, max_age, now = Counter(it.subject for it in later), stream.config.get("max_age", 0) / 1e9, time.time()
+    for message in later:
+        written, current, rollup = seconds(message.time), newest.get(message.subject), message.header("Nats-Rollup")
+        has_newer = current is not None and seconds(current.time) >= written
+        # An expired value must still replace the older ones of its key.
+        replaces = stream.is_keyed() and (current is not None or revisions[message.subject] > 1)
+        is_too_old = 0 < max_age < now - written and message.header("Nats-TTL") != "never"
+        if message.header("Nats-Stream-Source") and stream.config.get("sources"):
+            yield message, SOURCED
+        elif stream.is_keyed() and current and has_newer and current.sequence not in own:
+            yield message, NEWER
+        elif is_too_old or (0 < ttl_of(message) < now - written and not replaces):
+            yield message, EXPIRED
+        elif is_done(message):
+            yield message, ACKNOWLEDGED
+        elif rollup.lower() == "all" and stream.state["messages"] and seconds(stream.state["last_ts"]) >= written:
+            yield message, NO_ROLLUP
+        else:
+            yield message, NO_ROLLUP if rollup and has_newer and not stream.is_keyed() else PUBLISH
+
+
+def stream_obstacles(stream: Stream, consumers: list[Json]) -> Iterator[str]:
+    config = stream.config
+    if config.get("mirror"):
+        yield "it is a mirror, so recover the messages into its origin"
+    if config.get("sealed"):
+        yield "it is sealed"
+    if config.get("no_ack"):
+        yield "it has no_ack, so nothing could be checked. Clear that until you are done"
+    if config.get("allow_msg_counter"):
+        yield "it holds counters, whose increments could count twice"
+    if stream.name.startswith(("OBJ_", "$MQTT_")):
+        yield "it belongs to an object store or to MQTT, whose messages depend on each other"
+    for consumer in consumers:
+        position, start = consumer["delivered"]["stream_seq"], consumer["config"].get("opt_start_seq", 0)
+        if position > stream.state["last_seq"] and position != start - 1:
+            yield f"consumer {consumer['name']} is ahead and would skip messages. See metawatch explain consumer-ahead"
+
+
+def message_obstacle(stream: Stream, consumers: list[Json], message: Message, verdict: str) -> str | None:
+    config, transform = stream.config, stream.config.get("subject_transform")
+    if transform and matches(transform.get("src") or ">", message.subject):
+        return "would be transformed a second time. Remove the subject transform until you are done"
+    if not any(matches(it, message.subject) for it in config.get("subjects") or []):
+        return "is not on one of the stream's subjects. Add its subject until you are done"
+    if message.headers is None:
+        return "has a malformed header, which this script cannot send"
+    if message.header("Nats-Schedule"):
+        return "is a schedule, which could fire again"
+    if wire_size(message, headers_to_send(message, verdict)) > stream.max_size():
+        return f"is larger than {stream.max_size()} bytes. Raise max_payload or the stream's max_msg_size"
+    if config["retention"] == "interest" and not any(receives(it["config"], message.subject) for it in consumers):
+        return "has no consumer, so the interest stream would drop it. Create the consumers first"
+    return None
+
+
+async def discards(stream: Stream, plan: list[tuple[Message, str]], newest: dict[str, Message]) -> str | None:
+    """Returns the limit at which the stream would delete messages to make room."""
+    config, state = stream.config, stream.state
+    counts = Counter(message.subject for message, _ in plan)
+    # File storage adds up to 34 bytes to each message, and the guard is a header.
+    size = sum(wire_size(it, [*(it.headers or []), (GUARD, "0" * 10)]) + len(it.subject) + 34 for it, _ in plan)
+    if config["discard"] == "old" and 0 < config["max_msgs"] < state["messages"] + len(plan):
+        return "max_msgs"
+    if config["discard"] == "old" and 0 < config["max_bytes"] < state["bytes"] + size:
+        return "max_bytes"
+
+    async def overflows(subject: str) -> bool:
+        info = await stream.ask("STREAM.INFO", subjects_filter=subject) if subject in newest else {"state": {}}
+        return bool(sum(info["state"].get("subjects", {}).values()) + counts[subject] > config["max_msgs_per_subject"])
+
+    is_limited = config.get("max_msgs_per_subject", -1) > 0 and not config.get("discard_new_per_subject")
+    if is_limited and not stream.is_keyed() and any(await stream.each(list(counts), overflows)):
+        return "max_msgs_per_subject"
+    return None
+
+
+def show(name: str, verdicts: list[tuple[Message, str]], plan: list[tuple[Message, str]]) -> None:
+    def describe(message: Message) -> str:
+        return f"{message.sequence} {message.time} {json.dumps(message.subject)} {message.size} bytes"
+
+    Path(f"{name}.preview").write_text("".join(f"{describe(it)}: {verdict}\n" for it, verdict in verdicts))
+    print(f"{len(verdicts)} later messages, listed in {name}.preview")
+    for verdict, count in Counter(verdict for _, verdict in verdicts).most_common():
+        print(f"{count:9} to {verdict}")
+    if plan:
+        print(f"first: {describe(plan[0][0])}\nlast:  {describe(plan[-1][0])}")
+
+
+async def send(stream: Stream, progress: Progress, message: Message, headers: Headers, last: int) -> Json:
+    """Publishes one message after the sequence `last`, and returns its acknowledgement."""
+    guarded = [*headers, (GUARD, str(last))]
+    # A stream that stores what this one republishes would apply the guard to itself, and reject the message.
+    if not stream.config.get("republish") and wire_size(message, guarded) <= stream.max_size():
+        headers = guarded
+    progress.record("sending", message, last)
+    try:
+        sent = RepeatableHeaders(headers) if headers else None
+        ack = json.loads((await stream.client.request(message.subject, message.data, TIMEOUT, headers=sent)).data)
+    except (nats.errors.Error, ValueError) as error:
+        raise Stop(f"message {message.sequence} got no acknowledgement ({error}). Run this again to resume") from error
+    if not isinstance(ack, dict) or ack.get("stream") != stream.name:
+        raise Stop(f"something other than the stream replies on {message.subject}. Stop it, and run this again")
+    if "error" in ack:
+        progress.record("rejected", message, last)
+        is_busy = ack["error"].get("err_code") == WRONG_LAST_SEQUENCE
+        reason = "something else publishes to the stream" if is_busy else ack["error"]["description"]
+        raise Stop(f"message {message.sequence} was rejected: {reason}. Correct that, and run this again to resume")
+    return ack
+
+
+async def is_retried(stream: Stream, progress: Progress, message: Message, sequence: int) -> bool:
+    """Returns whether the message that took this one's Nats-Msg-Id is its publisher's own retry.
+
+    The copy can use an ID twice, further apart than the duplicate window, and the window outlasts a purge.
+    """
+    if not sequence or sequence in progress.stored:
+        return False
+    if found := await stream.get(has_data=True, seq=sequence):
+        return (found.subject, found.data) == (message.subject, message.data)
+    return bool(stream.config["retention"] != "limits")
+
+
+async def publish(copy: Stream, stream: Stream, progress: Progress, plan: list[tuple[Message, str]]) -> None:
+    """Waits for each acknowledgement, so that a rejected message is never overtaken."""
+    last, published, retried = stream.state["last_seq"], 0, 0
+    for start in range(0, len(plan), copy.parallel):
+        batch = plan[start : start + copy.parallel]
+        messages = await asyncio.gather(*(copy.get(has_data=True, seq=it.sequence) for it, _ in batch))
+        for message, (planned, verdict) in zip(messages, batch, strict=True):
+            if not message:
+                raise Stop(f"message {planned.sequence} has vanished from the copy. Run this again to resume")
+            headers = headers_to_send(message, verdict)
+            ack = await send(stream, progress, message, headers, last)
+            if ack.get("duplicate") and await is_retried(stream, progress, message, ack["seq"]):
+                progress.record("duplicate", message, last)
+                retried += 1
+                continue
+            if ack.get("duplicate"):
+                print(f"Message {message.sequence} goes without its Nats-Msg-Id, which another message has taken.")
+                ack = await send(stream, progress, message, [it for it in headers if it[0] != "Nats-Msg-Id"], last)
+            progress.record("stored", message, ack["seq"])
+            if ack["seq"] != last + 1:
+                raise Stop("something else publishes to the stream. Stop it, and run this again to resume")
+            last, published = ack["seq"], published + 1
+            TICKER.show(f"published {published} of {len(plan)}")
+    print(f"Published {published} messages." + (f" Their publishers had already sent {retried} more." if retried else ""))
+
+
+async def recover(copy: Stream, stream: Stream, arguments: argparse.Namespace) -> None:
+    await copy.refresh()
+    await stream.refresh()
+    print(f"The copy has {copy.state['messages']} messages, and the cluster has {stream.state['messages']}.")
+    progress = Progress(Path(f"{stream.name}.progress"))
+    if progress.last:
+        first = await resume(copy, stream, progress, progress.last)
+        print(f"Earlier runs have published {len(progress.stored)} messages, according to {progress.path}.")
+        later = await copy.read(first, copy.state["last_seq"])
+    else:
+        later = await later_messages(copy, stream)
+
+    consumers, newest = await stream.consumers(), await newest_by_subject(stream, later)
+    directories = Path(SAVED_CONSUMERS.format(stream.name)).glob("*")
+    saved = {it.name: read_consumer(it, copy.state["last_seq"]) for it in directories}
+    if later and consumers and not saved and not stream.is_keyed():
+        print("No consumers were loaded with the copy, so it doesn't show which messages were acknowledged.")
+    done = {it.sequence for it in later if is_acknowledged(it, saved, consumers)}
+    skips_done = arguments.skip_acknowledged or stream.config["retention"] != "limits"
+    verdicts = list(judge(stream, later, newest, progress.stored, lambda it: skips_done and it.sequence in done))
+    plan = [(message, verdict) for message, verdict in verdicts if verdict in (PUBLISH, NO_ROLLUP)]
+    show(stream.name, verdicts, plan)
+    if not plan:
+        print("There is nothing to publish.")
+        return
+    if not stream.is_keyed() and (repeated := sum(it.sequence in done for it, _ in plan)):
+        print(f"The copy's consumers have acknowledged {repeated} of these. --skip-acknowledged leaves them out.")
+
+    obstacles = list(stream_obstacles(stream, consumers))
+    examples = {message_obstacle(stream, consumers, it, verdict): it.sequence for it, verdict in reversed(plan)}
+    obstacles += [f"message {sequence} {obstacle}" for obstacle, sequence in examples.items() if obstacle]
+    if not arguments.allow_discard and (limit := await discards(stream, plan, newest)):
+        obstacles.append(f"it would delete its oldest messages to stay within {limit}. Raise that, or add --allow-discard")
+    if obstacles:
+        raise Stop("\n  ".join([f"cannot publish to {stream.name}:", *obstacles]))
+    if arguments.publish:
+        await publish(copy, stream, progress, plan)
+    else:
+        print("Nothing was published. Add --publish to do that.")
+
+
+def cluster_options() -> Json:
+    variable = os.environ.get
+    if not variable("NATS_URL"):
+        raise Stop("set NATS_URL and your credentials, because the contexts of the nats CLI are not read")
+    servers = [it.strip() if "://" in it else f"nats://{it.strip()}" for it in os.environ["NATS_URL"].split(",")]
+    options: Json = {"user": variable("NATS_USER"), "password": variable("NATS_PASSWORD")}
+    if variable("NATS_CREDS"):
+        options["user_credentials"] = variable("NATS_CREDS")
+    if variable("NATS_CA") or variable("NATS_CERT") or any(it.startswith("tls://") for it in servers):
+        options["tls"] = ssl.create_default_context(cafile=variable("NATS_CA"))
+        servers = [it.replace("nats://", "tls://") for it in servers]
+    if variable("NATS_CERT"):
+        options["tls"].load_cert_chain(os.environ["NATS_CERT"], variable("NATS_KEY"))
+    return options | {"servers": servers}
+
+
+async def connect(place: str, options: Json) -> Client:
+    async def report(error: Exception) -> None:
+        print(f"{place}: {error or type(error).__name__}", file=sys.stderr)
+
+    try:
+        # A reconnect would send buffered messages at a time that the journal doesn't know.
+        return await nats.connect(allow_reconnect=False, max_reconnect_attempts=1, error_cb=report, **options)
+    except (OSError, nats.errors.Error) as error:
+        raise Stop(f"cannot connect to {place} ({error})") from error
+
+
+async def run(arguments: argparse.Namespace) -> None:
+    if not re.fullmatch(r"[^\s.*>/\\]+", arguments.stream):
+        raise Stop(f"{arguments.stream!r} is not the name of a stream. That of a bucket is KV_BUCKET")
+    cluster = await connect("the cluster", cluster_options())
+    reader = await connect("the standalone server", {"servers": [arguments.copy]})
+    # The replies in flight must stay below a server's max_pending, which is 64 MB by default.
+    parallel = max(1, min(16, 2**25 // cluster.max_payload))
+    copy = Stream(reader, arguments.stream, "the copy", parallel)
+    await recover(copy, Stream(cluster, arguments.stream, "the cluster", parallel), arguments)
+    await cluster.close()
+    await reader.close()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    add = parser.add_argument
+    add("stream", metavar="STREAM", help="the stream's name, which is KV_BUCKET for a bucket")
+    add("--publish", action="store_true", help="publish the messages, instead of only showing them")
+    add("--skip-acknowledged", action="store_true", help="skip acknowledged messages under limits retention too")
+    add("--allow-discard", action="store_true", help="let a full stream delete its oldest messages")
+    add("--copy", default="nats://127.0.0.1:4333", metavar="URL", help="the standalone server (%(default)s)")
+    try:
+        asyncio.run(run(parser.parse_args()))
+    except (Stop, OSError, nats.errors.Error) as error:
+        sys.exit(f"{parser.prog}: {error}")
+    except KeyboardInterrupt:
+        sys.exit(f"{parser.prog}: interrupted. Run this again to resume")
+
+
+if __name__ == "__main__":
+    main()
