@@ -147,6 +147,7 @@ class Stream:
         self.client, self.name, self.place, self.parallel = client, name, place, parallel
         self.config: Json = {}
         self.state: Json = {}
+        self.read_count = 0
 
     async def ask(self, api: str, **request: object) -> Json:
         try:
@@ -185,7 +186,8 @@ class Stream:
             while start <= end and (found := await self.get(seq=start, next_by_subj=">")) and found.sequence <= end:
                 part.append(found)
                 start = found.sequence + 1
-                TICKER.show(f"reading {self.place}: sequences {first} to {last}")
+                self.read_count += 1
+                TICKER.show(f"reading {self.place}: {self.read_count} messages so far")
             return part
 
         parts = await asyncio.gather(*map(read_part, range(first, last + 1, step))) if first <= last else []
