@@ -22,6 +22,7 @@ import argparse
 import asyncio
 import base64
 import json
+import math
 import os
 import re
 import ssl
@@ -43,12 +44,15 @@ Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 TIMEOUT = 30
+BATCH = 256
+BATCH_BYTES = 4_000_000
 NO_MESSAGE = 10037
 WRONG_LAST_SEQUENCE = 10071
 GUARD = "Nats-Expected-Last-Sequence"
 # Where `metawatch explain load-copy` puts the copy's consumers.
 SAVED_CONSUMERS = "reader/jetstream/$G/streams/{}/saved-obs"
 SECONDS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "": 1, "m": 60, "h": 3600}
+BUSY = "something else publishes to the stream. Stop it, and run this again to resume"
 
 PUBLISH = "publish"
 NO_ROLLUP = "publish without Nats-Rollup, which would delete newer messages"
@@ -170,11 +174,14 @@ class Stream:
         data, headers = base64.b64decode(found.get("data", "")), parse_headers(base64.b64decode(found.get("hdrs", "")))
         return Message(found["seq"], found["time"], found["subject"], headers, len(data), data if has_data else b"")
 
-    async def each(self, items: Sequence[Item], fetch: Callable[[Item], Awaitable[Result]]) -> list[Result]:
+    async def each(
+        self, items: Sequence[Item], fetch: Callable[[Item], Awaitable[Result]], is_quiet: bool = False
+    ) -> list[Result]:
         results: list[Result] = []
         for start in range(0, len(items), self.parallel):
             results += await asyncio.gather(*map(fetch, items[start : start + self.parallel]))
-            TICKER.show(f"reading {self.place}: {len(results)} of {len(items)}")
+            if not is_quiet:
+                TICKER.show(f"comparing with {self.place}: {len(results)} of {len(items)}")
         return results
 
     async def read(self, first: int, last: int) -> list[Message]:
@@ -268,7 +275,7 @@ def is_acknowledged(message: Message, saved: dict[str, SavedConsumer], consumers
 
 
 class Progress:
-    """A journal with a line before and after each publish, so that at most one message is in doubt."""
+    """A journal with a line before and after each publish, so that only the last batch can be in doubt."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -277,43 +284,63 @@ class Progress:
         complete = text[: text.rfind("\n") + 1]
         if complete != text:
             os.truncate(path, len(complete))
-        entries: list[Json] = [json.loads(line) for line in complete.splitlines()]
-        self.last = entries[-1] if entries else None
-        self.stored = {it["stream_seq"] for it in entries if it["event"] == "stored"}
+        # The latest entry for each sequence of the copy.
+        self.entries: dict[int, Json] = {}
+        # For each sequence that the script has written in the cluster, the message's sequence in the copy.
+        self.stored: dict[int, int] = {}
+        self.remember([json.loads(line) for line in complete.splitlines()])
 
-    def record(self, event: str, message: Message, stream_seq: int) -> None:
-        """`stream_seq` is the last sequence in the cluster, as far as the script knows."""
-        self.last = {"event": event, "seq": message.sequence, "time": message.time, "stream_seq": stream_seq}
+    def remember(self, entries: list[Json]) -> None:
+        self.entries |= {it["seq"]: it for it in entries}
+        self.stored |= {it["slot"]: it["seq"] for it in entries if it["event"] == "stored"}
+
+    def record(self, *events: tuple[str, Message, int]) -> None:
+        """Each event has a slot, which is the sequence that the message got in the cluster, or was meant to get."""
+        entries = [
+            {"event": event, "seq": it.sequence, "time": it.time, "slot": slot, "at": int(time.time())}
+            for event, it, slot in events
+        ]
         with self.path.open("a") as file:
-            file.write(json.dumps(self.last) + "\n")
-        if event == "stored":
-            self.stored.add(stream_seq)
+            file.write("".join(json.dumps(it) + "\n" for it in entries))
+        self.remember(entries)
+
+    def unsettled(self) -> list[Json]:
+        return [it for it in self.entries.values() if it["event"] in ("sending", "rejected")]
 
 
-async def resume(copy: Stream, stream: Stream, progress: Progress, entry: Json) -> int:
-    """Returns the first sequence of the copy that an earlier run has not dealt with."""
-    sequence, before = int(entry["seq"]), int(entry["stream_seq"])
-    message = await copy.get(has_data=True, seq=sequence)
-    is_same_copy = message.time == entry["time"] if message else sequence < copy.state["first_seq"]
-    if not is_same_copy or stream.state["last_seq"] < before:
+async def settle(copy: Stream, stream: Stream, progress: Progress) -> None:
+    """Finds out which of the messages without an acknowledgement were stored."""
+    last, highest = stream.state["last_seq"], max(it["slot"] for it in progress.entries.values())
+    for entry in progress.unsettled():
+        message, slot = await copy.get(has_data=True, seq=entry["seq"]), entry["slot"]
+        if not message:
+            continue
+        if slot > last or slot in progress.stored:
+            is_stored = False
+        elif found := await stream.get(has_data=True, seq=slot):
+            # Even after a rejection, which an earlier attempt causes if it arrives late.
+            is_stored = content(found) == content(message)
+        else:
+            # It was consumed. If nothing was written beyond the batch or after its time, the batch filled the slot.
+            is_recent = abs(seconds(stream.state["last_ts"]) - entry["at"]) < 2 * TIMEOUT
+            is_stored = entry["event"] == "sending" and last <= highest and is_recent
+            if entry["event"] == "sending" and not is_stored:
+                print(f"Others may have published meanwhile, so message {message.sequence} may arrive twice.")
+        progress.record(("stored" if is_stored else "rejected", message, slot))
+
+
+async def remaining_messages(copy: Stream, stream: Stream, progress: Progress) -> list[Message]:
+    """Returns the later messages that earlier runs have not dealt with."""
+    furthest = max(progress.entries)
+    message = await copy.get(seq=furthest)
+    is_same = message.time == progress.entries[furthest]["time"] if message else furthest < copy.state["first_seq"]
+    if not is_same or stream.state["last_seq"] < max(progress.stored, default=0):
         raise Stop(f"{progress.path} is about another copy or stream. To start from the beginning, move it away")
-    if not message or entry["event"] in ("stored", "duplicate"):
-        return sequence + 1
-    if stream.state["last_seq"] == before:
-        return sequence
-    if found := await stream.get(has_data=True, seq=before + 1):
-        # Even after a rejection, which an earlier attempt causes if it arrives late.
-        is_stored = content(found) == content(message)
-    elif entry["event"] == "rejected":
-        is_stored = False
-    else:
-        # It was consumed. With the publishers stopped, a single new message can only be this one.
-        is_stored = stream.state["last_seq"] == before + 1
-        if not is_stored:
-            print(f"Others have published since the interruption, so message {sequence} may arrive twice.")
-    if is_stored:
-        progress.record("stored", message, before + 1)
-    return sequence + is_stored
+    await settle(copy, stream, progress)
+    print(f"Earlier runs have published {len(progress.stored)} messages, according to {progress.path}.")
+    unsettled = {it["seq"] for it in progress.unsettled()}
+    messages = await copy.read(min(unsettled, default=furthest + 1), copy.state["last_seq"])
+    return [it for it in messages if it.sequence in unsettled or it.sequence not in progress.entries]
 
 
 async def later_messages(copy: Stream, stream: Stream) -> list[Message]:
@@ -355,9 +382,9 @@ async def newest_by_subject(stream: Stream, later: list[Message]) -> dict[str, M
 
 
 def judge(
-    stream: Stream, later: list[Message], newest: dict[str, Message], own: set[int], is_done: Callable[[Message], bool]
+    stream: Stream, later: list[Message], newest: dict[str, Message], own: dict[int, int], done: set[int]
 ) -> Iterator[tuple[Message, str]]:
-    """Decides what to do with each message. `own` has the sequences that earlier runs have published."""
+    """Decides what to do with each message. `own` is what earlier runs have stored, and `done` is acknowledged."""
     revisions, max_age, now = Counter(it.subject for it in later), stream.config.get("max_age", 0) / 1e9, time.time()
     for message in later:
         written, current, rollup = seconds(message.time), newest.get(message.subject), message.header("Nats-Rollup")
@@ -367,11 +394,11 @@ def judge(
         is_too_old = 0 < max_age < now - written and message.header("Nats-TTL") != "never"
         if message.header("Nats-Stream-Source") and stream.config.get("sources"):
             yield message, SOURCED
-        elif stream.is_keyed() and current and has_newer and current.sequence not in own:
+        elif stream.is_keyed() and current and has_newer and own.get(current.sequence, math.inf) > message.sequence:
             yield message, NEWER
         elif is_too_old or (0 < ttl_of(message) < now - written and not replaces):
             yield message, EXPIRED
-        elif is_done(message):
+        elif message.sequence in done:
             yield message, ACKNOWLEDGED
         elif rollup.lower() == "all" and stream.state["messages"] and seconds(stream.state["last_ts"]) >= written:
             yield message, NO_ROLLUP
@@ -447,26 +474,42 @@ def show(name: str, verdicts: list[tuple[Message, str]], plan: list[tuple[Messag
         print(f"first: {describe(plan[0][0])}\nlast:  {describe(plan[-1][0])}")
 
 
-async def send(stream: Stream, progress: Progress, message: Message, headers: Headers, last: int) -> Json:
-    """Publishes one message after the sequence `last`, and returns its acknowledgement."""
-    guarded = [*headers, (GUARD, str(last))]
+def guarded(stream: Stream, message: Message, headers: Headers, last: int) -> Headers | None:
+    """Adds the condition that the message directly follows the sequence `last`, where that is possible."""
+    headers = [*headers, (GUARD, str(last))]
     # A stream that stores what this one republishes would apply the guard to itself, and reject the message.
-    if not stream.config.get("republish") and wire_size(message, guarded) <= stream.max_size():
-        headers = guarded
-    progress.record("sending", message, last)
-    try:
-        sent = RepeatableHeaders(headers) if headers else None
-        ack = json.loads((await stream.client.request(message.subject, message.data, TIMEOUT, headers=sent)).data)
-    except (nats.errors.Error, ValueError) as error:
-        raise Stop(f"message {message.sequence} got no acknowledgement ({error}). Run this again to resume") from error
-    if not isinstance(ack, dict) or ack.get("stream") != stream.name:
-        raise Stop(f"something other than the stream replies on {message.subject}. Stop it, and run this again")
-    if "error" in ack:
-        progress.record("rejected", message, last)
-        is_busy = ack["error"].get("err_code") == WRONG_LAST_SEQUENCE
-        reason = "something else publishes to the stream" if is_busy else ack["error"]["description"]
-        raise Stop(f"message {message.sequence} was rejected: {reason}. Correct that, and run this again to resume")
-    return ack
+    return None if stream.config.get("republish") or wire_size(message, headers) > stream.max_size() else headers
+
+
+async def send(stream: Stream, progress: Progress, batch: list[tuple[Message, Headers]], last: int) -> list[Json]:
+    """Publishes these messages after the sequence `last`, and returns their acknowledgements."""
+
+    async def request(message: Message, headers: Headers, slot: int) -> Json:
+        headers = guarded(stream, message, headers, slot - 1) or headers
+        try:
+            sent = RepeatableHeaders(headers) if headers else None
+            ack = json.loads((await stream.client.request(message.subject, message.data, TIMEOUT, headers=sent)).data)
+        except (nats.errors.Error, ValueError) as error:
+            raise Stop(f"message {message.sequence} got no acknowledgement ({error}). Run this again") from error
+        if not isinstance(ack, dict) or ack.get("stream") != stream.name:
+            raise Stop(f"something other than the stream replies on {message.subject}. Stop it, and run this again")
+        return ack
+
+    slots = [(message, headers, slot) for slot, (message, headers) in enumerate(batch, last + 1)]
+    progress.record(*(("sending", message, slot) for message, _, slot in slots))
+    acks = await asyncio.gather(*(request(*it) for it in slots))
+    outcomes = list(zip(slots, acks, strict=True))
+    progress.record(
+        *(("stored", it, ack["seq"]) if was_stored(ack) else ("rejected", it, slot) for (it, _, slot), ack in outcomes)
+    )
+    stored = [(slot, ack["seq"]) for (_, _, slot), ack in outcomes if was_stored(ack)]
+    if stored != [(slot, slot) for _, _, slot in slots[: len(stored)]]:
+        raise Stop(BUSY)
+    return acks
+
+
+def was_stored(ack: Json) -> bool:
+    return "error" not in ack and not ack.get("duplicate")
 
 
 async def is_retried(stream: Stream, progress: Progress, message: Message, sequence: int) -> bool:
@@ -481,29 +524,45 @@ async def is_retried(stream: Stream, progress: Progress, message: Message, seque
     return bool(stream.config["retention"] != "limits")
 
 
+async def send_alone(stream: Stream, progress: Progress, message: Message, headers: Headers, last: int) -> bool:
+    """Returns whether the message was stored, and False if its publisher has already sent it again."""
+    [ack] = await send(stream, progress, [(message, headers)], last)
+    if ack.get("duplicate"):
+        if await is_retried(stream, progress, message, ack["seq"]):
+            progress.record(("duplicate", message, last))
+            return False
+        print(f"Message {message.sequence} goes without its Nats-Msg-Id, which another message has taken.")
+        [ack] = await send(stream, progress, [(message, [it for it in headers if it[0] != "Nats-Msg-Id"])], last)
+    if "error" in ack:
+        rejected = f"message {message.sequence} was rejected: {ack['error']['description']}"
+        is_busy = ack["error"].get("err_code") == WRONG_LAST_SEQUENCE
+        raise Stop(BUSY if is_busy else f"{rejected}. Correct that, and run this again to resume")
+    return True
+
+
 async def publish(copy: Stream, stream: Stream, progress: Progress, plan: list[tuple[Message, str]]) -> None:
-    """Waits for each acknowledgement, so that a rejected message is never overtaken."""
-    last, published, retried = stream.state["last_seq"], 0, 0
-    for start in range(0, len(plan), copy.parallel):
-        batch = plan[start : start + copy.parallel]
-        messages = await asyncio.gather(*(copy.get(has_data=True, seq=it.sequence) for it, _ in batch))
-        for message, (planned, verdict) in zip(messages, batch, strict=True):
-            if not message:
-                raise Stop(f"message {planned.sequence} has vanished from the copy. Run this again to resume")
-            headers = headers_to_send(message, verdict)
-            ack = await send(stream, progress, message, headers, last)
-            if ack.get("duplicate") and await is_retried(stream, progress, message, ack["seq"]):
-                progress.record("duplicate", message, last)
-                retried += 1
-                continue
-            if ack.get("duplicate"):
-                print(f"Message {message.sequence} goes without its Nats-Msg-Id, which another message has taken.")
-                ack = await send(stream, progress, message, [it for it in headers if it[0] != "Nats-Msg-Id"], last)
-            progress.record("stored", message, ack["seq"])
-            if ack["seq"] != last + 1:
-                raise Stop("something else publishes to the stream. Stop it, and run this again to resume")
-            last, published = ack["seq"], published + 1
-            TICKER.show(f"published {published} of {len(plan)}")
+    """Publishes in batches. If a message isn't stored, the guards of those behind it fail, so none overtakes it."""
+    start, position, published, limit = stream.state["last_seq"], 0, 0, BATCH
+    while position < len(plan):
+        last, size, planned = start + published, 0, list[tuple[Message, Headers]]()
+        for message, verdict in plan[position : position + limit]:
+            headers, size = headers_to_send(message, verdict), size + message.size
+            if planned and (size > BATCH_BYTES or not guarded(stream, message, headers, last + len(planned))):
+                break
+            planned.append((message, headers))
+        loaded = await copy.each(planned, lambda it: copy.get(has_data=True, seq=it[0].sequence), is_quiet=True)
+        batch = [(message, headers) for message, (_, headers) in zip(loaded, planned, strict=True) if message]
+        if len(batch) < len(planned):
+            raise Stop("messages have vanished from the copy. Run this again to resume")
+        stored = sum(map(was_stored, await send(stream, progress, batch, last)))
+        position, published = position + stored, published + stored
+        if stored < len(batch):
+            published += await send_alone(stream, progress, *batch[stored], last + stored)
+            position += 1
+        # A run of duplicates would otherwise cost a whole batch each.
+        limit = min(BATCH, 2 * stored + 1)
+        TICKER.show(f"published {published} of {len(plan)}")
+    retried = len(plan) - published
     print(f"Published {published} messages." + (f" Their publishers had already sent {retried} more." if retried else ""))
 
 
@@ -512,12 +571,7 @@ async def recover(copy: Stream, stream: Stream, arguments: argparse.Namespace) -
     await stream.refresh()
     print(f"The copy has {copy.state['messages']} messages, and the cluster has {stream.state['messages']}.")
     progress = Progress(Path(f"{stream.name}.progress"))
-    if progress.last:
-        first = await resume(copy, stream, progress, progress.last)
-        print(f"Earlier runs have published {len(progress.stored)} messages, according to {progress.path}.")
-        later = await copy.read(first, copy.state["last_seq"])
-    else:
-        later = await later_messages(copy, stream)
+    later = await (remaining_messages(copy, stream, progress) if progress.entries else later_messages(copy, stream))
 
     consumers, newest = await stream.consumers(), await newest_by_subject(stream, later)
     directories = Path(SAVED_CONSUMERS.format(stream.name)).glob("*")
@@ -526,7 +580,7 @@ async def recover(copy: Stream, stream: Stream, arguments: argparse.Namespace) -
         print("No consumers were loaded with the copy, so it doesn't show which messages were acknowledged.")
     done = {it.sequence for it in later if is_acknowledged(it, saved, consumers)}
     skips_done = arguments.skip_acknowledged or stream.config["retention"] != "limits"
-    verdicts = list(judge(stream, later, newest, progress.stored, lambda it: skips_done and it.sequence in done))
+    verdicts = list(judge(stream, later, newest, progress.stored, done if skips_done else set()))
     plan = [(message, verdict) for message, verdict in verdicts if verdict in (PUBLISH, NO_ROLLUP)]
     show(stream.name, verdicts, plan)
     if not plan:
@@ -581,7 +635,7 @@ async def run(arguments: argparse.Namespace) -> None:
     cluster = await connect("the cluster", cluster_options())
     reader = await connect("the standalone server", {"servers": [arguments.copy]})
     # The replies in flight must stay below a server's max_pending, which is 64 MB by default.
-    parallel = max(1, min(16, 2**25 // cluster.max_payload))
+    parallel = max(1, min(32, 2**25 // cluster.max_payload))
     copy = Stream(reader, arguments.stream, "the copy", parallel)
     await recover(copy, Stream(cluster, arguments.stream, "the cluster", parallel), arguments)
     await cluster.close()

@@ -167,7 +167,7 @@ async def check_queue(scene: Scene) -> None:
         if process.returncode is None:
             process.kill()
         await process.wait()
-        # Whenever the kill came, leave the last message in doubt.
+        # Whenever the kill came, leave the last batch in doubt.
         journal = scene.servers.folder / "JOBS.progress"
         lines = journal.read_text().splitlines(keepends=True)
         while json.loads(lines[-1])["event"] != "sending":
