@@ -5,7 +5,6 @@ The copies are loaded with the commands of `load-copy`. It needs the `nats` CLI,
 
 import asyncio
 import base64
-import json
 import shutil
 import signal
 import sys
@@ -167,10 +166,10 @@ async def check_queue(scene: Scene) -> None:
         if process.returncode is None:
             process.kill()
         await process.wait()
-        # Whenever the kill came, leave the last batch in doubt.
+        # Whenever the kill came, leave the last batch in doubt. The kill can also cut off a line.
         journal = scene.servers.folder / "JOBS.progress"
         lines = journal.read_text().splitlines(keepends=True)
-        while json.loads(lines[-1])["event"] != "sending":
+        while '"sending"' not in lines[-1]:
             lines.pop()
         journal.write_text("".join(lines))
         await asyncio.sleep(0.5)
