@@ -3,9 +3,11 @@
 //! This module does no I/O. [`rights`] lists the permissions and how to test them, [`judge`] evaluates the
 //! servers' responses, and [`text`] formats the items for a terminal. Missing evidence never counts as
 //! health: a check that couldn't be performed is [`Outcome::Unknown`], which makes the command exit with 1.
+//! [`failure_cost`] is a section of its own, which describes the streams and not the setup.
 
 pub(crate) mod authentication;
 pub(crate) mod expiry;
+pub(crate) mod failure_cost;
 pub(crate) mod forwarders;
 pub(crate) mod judge;
 pub(crate) mod layout;
@@ -18,6 +20,8 @@ pub(crate) mod watchers;
 
 use serde::Serialize;
 
+use failure_cost::FailureCost;
+
 /// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -28,7 +32,7 @@ pub(crate) enum Outcome {
     Note,
     /// The check couldn't be performed.
     Unknown,
-    /// The watcher works, but not as well as it could.
+    /// The watcher works, but not as well as it could, or the servers have a known risk.
     Warning,
     /// The watcher can't monitor the servers or publish alerts until this is fixed.
     Failed,
@@ -156,19 +160,28 @@ pub(crate) struct DoctorReport {
     pub(crate) summary: String,
     /// The results, in the order of the checks.
     pub(crate) items: Vec<Item>,
+    /// What one failure can cost; absent if no server could be connected to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) failure_cost: Option<FailureCost>,
 }
 
 impl DoctorReport {
     /// Creates the report from these items.
-    pub(crate) fn new(items: Vec<Item>) -> Self {
+    pub(crate) fn new(items: Vec<Item>, failure_cost: Option<FailureCost>) -> Self {
         let all_ok = items.iter().all(|item| item.outcome.is_well());
-        Self { v: 1, code: u8::from(!all_ok), summary: summary(&items), items }
+        Self {
+            v: 1,
+            code: u8::from(!all_ok),
+            summary: summary(&items, failure_cost.as_ref()),
+            items,
+            failure_cost,
+        }
     }
 }
 
 /// Returns the report's summary: the number of problems, followed by reminders such as "alert delivery was
 /// not tested".
-fn summary(items: &[Item]) -> String {
+fn summary(items: &[Item], failure_cost: Option<&FailureCost>) -> String {
     let count = |outcome: Outcome| items.iter().filter(|item| item.outcome == outcome).count();
     let has = |topic, outcome| items.iter().any(|item| item.topic == topic && item.outcome == outcome);
     let warnings = if count(Outcome::Warning) == 1 { "warning" } else { "warnings" };
@@ -184,6 +197,10 @@ fn summary(items: &[Item]) -> String {
         (
             has("group", Outcome::Note) || has("group", Outcome::Warning),
             "the servers have a problem (run metawatch check)",
+        ),
+        (
+            count(Outcome::Failed) == 0 && failure_cost.is_some_and(|cost| !cost.complete),
+            "the cost of a failure was not fully checked",
         ),
         (
             has("test", Outcome::Ok),

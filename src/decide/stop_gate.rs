@@ -17,6 +17,7 @@
 
 mod any;
 mod assets;
+mod by_server;
 mod collector;
 mod decision;
 mod evidence;
@@ -35,6 +36,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use by_server::{Listing, ServerStop};
 pub(crate) use collector::{EvidenceCollector, GateRequest, Polls, SNAPSHOT_INTERVAL};
 pub(crate) use decision::{AssetQuorum, EvidenceKind, GateDecision, Safety};
 pub(crate) use evidence::{GateEvidence, WatcherResponse};

@@ -175,7 +175,7 @@ pub(crate) fn meta_log_loss(servers: &[ServerView]) -> Option<Item> {
     );
     let next =
         format!("{UPGRADE}. Until then, alert on free disk space, and read `metawatch explain meta-log`");
-    (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
+    (!names.is_empty()).then(|| Item::new("versions", Outcome::Warning, text).next(next))
 }
 
 /// Reports the meta group peers whose nats-server version deletes a stream that an application has declared again.
@@ -189,7 +189,7 @@ pub(crate) fn redeclared_stream_loss(servers: &[ServerView]) -> Option<Item> {
     let next = format!(
         "{UPGRADE}. Install the new version before you stop each server, so that it never starts with the old one again"
     );
-    (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
+    (!names.is_empty()).then(|| Item::new("versions", Outcome::Warning, text).next(next))
 }
 
 /// Returns the names of the meta group peers whose version has a bug.
@@ -232,7 +232,7 @@ pub(crate) fn groups(step: &Step) -> Vec<Item> {
 
 fn group(group: &GroupView, step: &Step) -> Item {
     let impact = check::impact(group, &step.findings);
-    // `doctor` lists no streams, so it cannot promise that the group tolerates a failure.
+    // Whether the streams tolerate a failure too is left to `failure_cost`, so promise nothing here.
     let has_spare_peers = impact.failures_left > Some(0);
     let online = if has_spare_peers {
         event::peers_online_briefly(group, impact)

@@ -291,7 +291,7 @@ fn missing_permission_messages_fit_80_columns() {
     let expected = "warning  permission  may not do it: and so on\n         \
                     add         \"$SYS.SERVER.*.SHUTDOWN\" to subscribe\n         next        do this\n";
     assert_eq!(lines(&item, Style::new(false)), expected);
-    let report = DoctorReport::new(vec![item, Item::new("state", Outcome::Note, "x")]);
+    let report = DoctorReport::new(vec![item, Item::new("state", Outcome::Note, "x")], None);
     assert_eq!((report.code, report.summary.split("; ").next()), (1, Some("1 warning")));
 }
 
@@ -329,7 +329,7 @@ fn summary_states_outcome_and_what_was_not_tested() {
         ("test", Outcome::Ok, 0, &[in_order, unseen]),
         ("connection", Outcome::Failed, 1, &["1 failed"]),
     ] {
-        let report = DoctorReport::new(vec![Item::new(topic, outcome, "x")]);
+        let report = DoctorReport::new(vec![Item::new(topic, outcome, "x")], None);
         assert_eq!(
             (report.code, end(&report, Style::new(false))),
             (code, format!("\n{}\n", last.join("\n")))

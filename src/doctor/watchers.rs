@@ -100,6 +100,11 @@ impl Watchers {
         !self.heartbeat_senders.is_empty() && !self.active().is_empty()
     }
 
+    /// Whether any watcher was heard.
+    pub(crate) fn any(&self) -> bool {
+        !self.roles.is_empty() || !self.heartbeat_senders.is_empty()
+    }
+
     /// Returns the names of the active watchers.
     fn active(&self) -> Vec<&str> {
         let roles = self.roles.values().filter(|(_, role)| *role == Role::Active);

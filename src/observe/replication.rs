@@ -139,6 +139,8 @@ pub(crate) struct JudgedAsset<'a> {
     /// When a stream was created or last stored a message, by the clocks of the servers.
     pub(crate) active_ns: i64,
     pub(crate) comparison: Comparison,
+    /// Whether this is a stream with interest retention.
+    pub(crate) is_interest: bool,
     /// Whether this is a replicated interest stream that has a consumer.
     pub(crate) has_interest: bool,
     pub(crate) is_mirror: bool,
@@ -306,6 +308,7 @@ impl<'a> Evidence<'a> {
             oldest_ns: oldest_age_ns.map(|age| asset.listed_ns.saturating_sub(age)),
             active_ns: asset.created_ns.max(asset.newest_ns),
             comparison,
+            is_interest: settings.retention == Retention::Interest,
             has_interest: settings.retention == Retention::Interest && !before.backlogs.is_empty(),
             is_mirror: settings.is_mirror,
             is_origin: earlier.is_origin(key),

@@ -194,7 +194,7 @@ impl<'a> StopReport<'a> {
     }
 }
 
-fn refusal_reasons(decision: &GateDecision) -> Vec<String> {
+pub(crate) fn refusal_reasons(decision: &GateDecision) -> Vec<String> {
     let blocking = || decision.blocking.iter().filter(|it| !it.loses_messages);
     let (single, replicated): (Vec<&AssetQuorum>, Vec<&AssetQuorum>) =
         blocking().filter(|it| !it.quorum.holds()).partition(|it| it.asset.replicas == 1);
@@ -230,7 +230,7 @@ fn group_names<'a>(groups: impl IntoIterator<Item = &'a RemainingQuorum>) -> Str
     format!("{noun} {}", join_some(names))
 }
 
-fn topic(kind: EvidenceKind) -> &'static str {
+pub(crate) fn topic(kind: EvidenceKind) -> &'static str {
     match kind {
         EvidenceKind::Servers => "running servers",
         EvidenceKind::Routes => "routes between the remaining servers",

@@ -18,6 +18,7 @@ use async_nats::ServerAddr;
 use crate::base::failure::Failure;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::{HEALTH_ENABLED, Question};
+use crate::doctor::failure_cost::{self, FailureCost};
 use crate::doctor::forwarders::{self, PING_SUBSZ, Subscribers};
 use crate::doctor::judge::{self, AccountFacts, ClockReading, Reach};
 use crate::doctor::rights::{self, Right, Trial, Tried};
@@ -32,6 +33,7 @@ use crate::shell::daemon::RunConfig;
 use crate::shell::nats::collect::PING_JSZ;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Link, Retry, connect, jwt_expiry};
+use crate::shell::nats::stop_gate;
 use crate::watcher::daemon::Mode;
 use probe::{ExpectedReplies, Probe, Responses};
 use watcher_subscriptions::WatcherSubscriptions;
@@ -56,6 +58,7 @@ pub(crate) struct ExaminationResult {
     pub(crate) users: UserInfos,
     /// The id of the system, if a watcher's heartbeat has named it.
     pub(crate) system: Option<String>,
+    pub(crate) failure_cost: Option<FailureCost>,
 }
 
 /// Runs all checks, and passes each result to `emit` as soon as it is known. Fails only if the polling
@@ -103,7 +106,8 @@ pub(crate) async fn examine_users(
     }
     (examination.emit)(state::item(&watcher.state).await);
     if visibility == Visibility::WrongAccount {
-        return Ok(ExaminationResult { users, system: None });
+        let failure_cost = Some(examination.failure_cost(false).await);
+        return Ok(ExaminationResult { users, system: None, failure_cost });
     }
     let timeout = (watcher.settings.rules.interval * 2 + HEARTBEAT_DELAY_MAX).clamp(LISTEN[0], LISTEN[1]);
     tokio::time::sleep_until(clock.instant(Stamp::new(0, 0).plus(LISTEN_MIN))).await;
@@ -118,7 +122,8 @@ pub(crate) async fn examine_users(
         subscriptions.watchers.judge(visibility == Visibility::WithOthers, env!("CARGO_PKG_VERSION"));
     let names = examination.view.as_ref().map(ClusterView::short_names).unwrap_or_default();
     (examination.emit)(with_short_names(watchers, &names));
-    Ok(ExaminationResult { users, system: subscriptions.system })
+    let failure_cost = Some(examination.failure_cost(subscriptions.watchers.any()).await);
+    Ok(ExaminationResult { users, system: subscriptions.system, failure_cost })
 }
 
 /// How long a heartbeat may take to arrive.
@@ -247,6 +252,18 @@ impl Examination<'_> {
             Visibility::WithoutOthers
         } else {
             Visibility::WithOthers
+        }
+    }
+
+    /// Queries the servers as one run of `ok-to-stop --any` does.
+    async fn failure_cost(&self, has_watcher: bool) -> FailureCost {
+        let RunConfig { settings, inventory, .. } = self.watcher;
+        if let Some(why) = failure_cost::reason_to_skip(self.view.as_ref(), *inventory) {
+            return FailureCost::not_checked(why);
+        }
+        match stop_gate::evidence(self.config, failure_cost::request(), &settings.prefix, has_watcher).await {
+            Ok(evidence) => FailureCost::of(&evidence, inventory.names),
+            Err(failure) => FailureCost::not_checked(failure.to_string()),
         }
     }
 

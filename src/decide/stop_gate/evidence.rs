@@ -129,19 +129,45 @@ impl GateEvidence {
         }))
     }
 
+    /// Returns the last poll of the servers.
+    pub(crate) fn view(&self) -> &ClusterView {
+        &self.last
+    }
+
+    /// Returns false if no watcher is running, as far as the request for its alerts shows.
+    pub(crate) fn may_have_watcher(&self) -> bool {
+        match self.watcher {
+            WatcherResponse::Absent(_) => false,
+            WatcherResponse::Received { .. } | WatcherResponse::Forbidden(_) | WatcherResponse::Silent => {
+                true
+            }
+        }
+    }
+
+    /// Returns each set of stopping peers in a meta group with its decision; `None` if the group stopped responding.
+    pub(super) fn alternatives(
+        &self,
+        stop: &StopRequest,
+        first: &GroupView,
+    ) -> Option<Vec<(&BTreeSet<PeerId>, GateDecision)>> {
+        let key = &first.key;
+        let (last, snapshots) = (self.last.group(key)?, self.snapshots.get(key)?);
+        let alternatives = self.assets.get(&(stop.clone(), key.clone()))?.iter().map(|assets| {
+            let stopping = &assets.stopping;
+            (stopping, GroupStop { evidence: self, first, last, snapshots, stopping }.judge(stop, assets))
+        });
+        Some(alternatives.collect())
+    }
+
     fn of_group(&self, stop: &StopRequest, first: &GroupView) -> GateDecision {
         let key = &first.key;
-        let (Some(last), Some(snapshots), Some(alternatives)) =
-            (self.last.group(key), self.snapshots.get(key), self.assets.get(&(stop.clone(), key.clone())))
-        else {
+        let (Some(last), Some(alternatives)) = (self.last.group(key), self.alternatives(stop, first)) else {
             return GateDecision::cannot_tell(format!("meta group {key} stopped responding"));
         };
         let mut decision = GateDecision::default();
-        for assets in alternatives {
-            let own = GroupStop { evidence: self, first, last, snapshots, stopping: &assets.stopping }
-                .judge(stop, assets);
+        for (stopping, own) in alternatives {
             if stop.any && own.safety() == Safety::Unsafe {
-                decision.may_not_stop.extend(assets.stopping.iter().map(|peer| last.label_of(*peer)));
+                decision.may_not_stop.extend(stopping.iter().map(|peer| last.label_of(*peer)));
             }
             decision.merge(own);
         }

@@ -90,6 +90,12 @@ pub(crate) fn deletes_redeclared_streams(text: &str) -> bool {
 /// The versions to install in place of those that delete redeclared streams.
 pub(crate) const REDECLARED_FIX: &str = "2.14.5 or later (on 2.12, 2.12.15)";
 
+/// Whether a stream that sources from an interest stream can miss messages during a rolling restart. We measured that
+/// on 2.12.8, but not on 2.14.6 or 2.15.3.
+pub(crate) fn sources_miss_interest_messages(text: &str) -> bool {
+    numbers(text).is_none_or(|it| it < (2, 14, 6))
+}
+
 /// Whether a meta leader of this version scales a stream in steps that older servers don't carry out. Scaling up an R1
 /// stream on an older server then never finishes (measured with 2.15.4).
 pub(crate) fn scales_in_steps(text: &str) -> bool {

@@ -108,6 +108,10 @@ It reports each missing permission, and ends with a configuration block to paste
                        later
            add         \"$SYS.REQ.SERVER.PING.STATSZ\" to publish
 
+It also lists the streams, and shows by server what one failure can cost and what ok-to-stop would
+refuse. That section never changes the exit code. --format json has the full lists in failure_cost,
+and --inventory off skips the section.
+
 It sends nothing to subscribers unless you add --test-alert, and does not affect running watchers.
 
 Exit codes:

@@ -7,8 +7,7 @@ use super::run::RunArgs;
 use super::runtime::{block_on, stop_signal};
 use crate::base::failure::Failure;
 use crate::doctor::permission_fix::PermissionFix;
-use crate::doctor::text;
-use crate::doctor::{Connection, DoctorReport, Item, Outcome, rights};
+use crate::doctor::{Connection, DoctorReport, Item, Outcome, failure_cost, rights, text};
 use crate::present::report::json;
 use crate::shell::daemon::RunConfig;
 use crate::shell::doctor;
@@ -69,11 +68,14 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
     if let Some(failure) = write_error {
         return Err(failure);
     }
-    let report = DoctorReport::new(items);
+    let examined = examined.unwrap_or_default();
+    let report = DoctorReport::new(items, examined.failure_cost);
     let end = match format {
         DoctorFormat::Text => {
+            let cost = report.failure_cost.as_ref().map(|cost| failure_cost::text::section(cost, style));
             text::granted(&report, style)
-                + &permission_fixes(&report, &config, &watcher, &examined.unwrap_or_default().users)?
+                + &cost.unwrap_or_default()
+                + &permission_fixes(&report, &config, &watcher, &examined.users)?
                 + &text::end(&report, style)
         }
         DoctorFormat::Json => json::document(&report, out.is_terminal)?,

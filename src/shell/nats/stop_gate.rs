@@ -72,6 +72,25 @@ pub(crate) async fn evaluate(
     last
 }
 
+/// Collects the evidence for `stop` once. Unlike [`evaluate`], this reports nothing to the watchers, so it cannot cause
+/// META_110. Without `has_watcher`, it sends no request that other subscribers under `prefix` could receive.
+pub(crate) async fn evidence(
+    config: &ConnectConfig,
+    stop: StopRequest,
+    prefix: &str,
+    has_watcher: bool,
+) -> Result<GateEvidence, Failure> {
+    let clock = Clock::new();
+    let watcher = |link| async move {
+        if has_watcher {
+            ask_watcher(link, prefix, clock).await
+        } else {
+            WatcherResponse::Absent(format!("{prefix}.alerts"))
+        }
+    };
+    GateRunner::new(config, clock).gather(vec![stop], prefix, watcher).await
+}
+
 /// Whether a restarting server could have caused the failure, so that a retry may succeed.
 fn is_transient(failure: &Failure) -> bool {
     matches!(failure.kind(), FailureKind::Unreachable | FailureKind::Disconnected | FailureKind::NoReply)
