@@ -361,3 +361,11 @@ fn permissions_are_printed_as_config_or_nsc_commands() {
     );
     assert!(commands.contains("  --allow-sub '$SRV.>,_METAWATCH.>,metawatch.alerts,"), "{commands}");
 }
+
+#[test]
+fn versions_that_delete_messages_are_counted_as_warnings() {
+    let servers = [server("s1", "c", "2.12.8"), server("s2", "c", "2.14.4")];
+    let items = [judge::deadlock, judge::meta_log_loss, judge::redeclared_stream_loss].map(|of| of(&servers));
+    let report = DoctorReport::new(items.into_iter().flatten().collect(), None);
+    assert_eq!((report.code, report.summary.split("; ").next()), (1, Some("2 warnings")));
+}

@@ -1,6 +1,7 @@
 //! Tests `metawatch doctor` against real servers: with a correct setup, with each permission missing in turn,
 //! and with the wrong account or server.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -11,10 +12,12 @@ use metawatch::subscriber::{State, Status};
 use serde_json::Value;
 use tokio::process::Command;
 
+use crate::cluster::application::{Application, assets, names};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
-use crate::cluster::{Cluster, Layout, Node, tested_version};
-use crate::fixtures::accounts::{sharing_alerts, shipped, with_accounts, with_accounts_of};
+use crate::cluster::{Cluster, Layout, Node, tested_version, tested_version_deletes_messages};
+use crate::fixtures::accounts::{sharing_alerts, shipped, with_accounts, with_accounts_of, with_accounts_on};
+use crate::fixtures::commands::{RESTRICTED_USER, eventually, run_json};
 use crate::fixtures::forward::Forwarder;
 use crate::fixtures::server::{Certificates, Server};
 use crate::fixtures::{alone, in_time};
@@ -83,6 +86,14 @@ fn problems(report: &Value) -> Vec<String> {
     found(report, &["failed", "warning", "unknown"])
 }
 
+/// Returns the exit code and the [`problems`] of a correct setup of three servers with the version under test.
+fn healthy(report: &Value) -> (Option<i32>, Vec<String>) {
+    let mut warnings = found(report, &["warning"]);
+    warnings.retain(|warning| warning.starts_with("versions: ") && warning.contains(" on s1, s2, s3. "));
+    assert_eq!(warnings.len(), usize::from(tested_version_deletes_messages()), "{report:#}");
+    (Some(i32::from(tested_version_deletes_messages())), warnings)
+}
+
 fn has_item(report: &Value, topic: &str, outcome: &str, words: &str) -> bool {
     let items = report["items"].as_array().expect("items");
     items.iter().any(|item| {
@@ -114,7 +125,7 @@ async fn shipped_config_passes_without_side_effects() {
     app.flush().await.unwrap();
     for more in [[].as_slice(), &OWN] {
         let (code, report) = run_doctor(&cluster, "s1", "metawatch", more).await;
-        assert_eq!((code, problems(&report)), (Some(0), vec![]), "{report:#}");
+        assert_eq!((code, problems(&report)), healthy(&report), "{report:#}");
         assert!(has_item(&report, "group", "ok", "3 of 3 peers online"), "{report:#}");
         assert!(has_item(&report, "watchers", "note", "no running watcher found"), "{report:#}");
         assert!(!report.to_string().contains("forge"), "{report:#}");
@@ -131,7 +142,7 @@ async fn shipped_config_passes_without_side_effects() {
     let state = cluster.dir().join("one.state");
     let more = ["--state", state.to_str().unwrap()];
     let (code, report) = run_doctor(&cluster, "s1", "metawatch", &more).await;
-    assert_eq!((code, problems(&report)), (Some(0), vec![]), "{report:#}");
+    assert_eq!((code, problems(&report)), healthy(&report), "{report:#}");
     assert!(has_item(&report, "state", "ok", "in use by a running metawatch"), "{report:#}");
     assert!(
         ["one on s", "1 running"].iter().all(|words| has_item(&report, "watchers", "ok", words)),
@@ -143,6 +154,59 @@ async fn shipped_config_passes_without_side_effects() {
     assert!(!traces() || has_item(&report, "alerts", "ok", "account APP"), "{report:#}");
     assert!(has_item(&report, "account", "ok", "SYS, the system account"), "{report:#}");
     check_undisturbed(&mut received).await;
+}
+
+/// The forecast is compared with `ok-to-stop`, and with what an application sees when the server is killed.
+#[tokio::test]
+async fn failure_cost_matches_a_real_failure() {
+    let mut cluster = with_accounts_of(&sharing_alerts()).await;
+    let app = Application(cluster.client("app").await.unwrap());
+    let _subscriber = app.0.subscribe("metawatch.>").await.unwrap();
+    let (in_files, in_memory) = (assets(&[(1, 3), (2, 1), (3, 1)]), [("CACHE".to_owned(), 1)]);
+    app.create(&in_files, "file").await.unwrap();
+    app.create(&in_memory, "memory").await.unwrap();
+    app.fill(&in_memory, 1).await.unwrap();
+    let admin = cluster.admin().await.unwrap();
+    let mut received = admin.subscribe("metawatch.>").await.unwrap();
+    admin.flush().await.unwrap();
+    let report = eventually(async || {
+        let (code, report) = run_doctor(&cluster, "s1", "metawatch", &[]).await;
+        assert_eq!((code, problems(&report)), healthy(&report), "{report:#}");
+        let servers = report["failure_cost"]["servers"].as_array().unwrap();
+        let allowed = servers.iter().filter(|server| server["ok_to_stop"] == "safe").count();
+        (report["failure_cost"]["complete"] == true && allowed == 2, report)
+    })
+    .await;
+    // In particular, no report of a refusal was published, from which the watchers would raise META_110.
+    check_undisturbed(&mut received).await;
+    drop(received);
+    let worst = &report["failure_cost"]["servers"][0];
+    let listed = |kind: &str| {
+        let costs = worst["costs"].as_array().unwrap().iter().filter(|cost| cost["kind"] == kind);
+        costs.flat_map(|cost| names(&cost["assets"])).collect::<BTreeSet<String>>()
+    };
+    assert_eq!([listed("emptied"), listed("refused")], [0, 1].map(|_| ["CACHE".to_owned()].into()));
+    let server = worst["server"].as_str().unwrap();
+    let (code, decision) = run_json(&cluster.urls(), RESTRICTED_USER, &format!("ok-to-stop {server}")).await;
+    assert_eq!((code, names(&decision["interrupted"])), (2, listed("stopped")), "{decision:#}");
+
+    cluster.kill(server).unwrap();
+    let expected = &listed("stopped") | &listed("emptied");
+    let all = [&in_files[..], &in_memory].concat();
+    eventually(async || {
+        let unavailable = app.unavailable(&all).await;
+        (unavailable == expected, serde_json::json!([unavailable, expected]))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn warns_of_version_that_deletes_messages() {
+    let cluster = with_accounts_on(&sharing_alerts(), Some("2.10.25")).await;
+    let (code, report) = run_doctor(&cluster, "s1", "metawatch", &["--inventory", "off"]).await;
+    assert!(has_item(&report, "versions", "warning", "deletes the meta log on s1, s2, s3"), "{report:#}");
+    assert!(code == Some(1) && report["summary"].as_str().unwrap().starts_with("1 warning;"), "{report:#}");
+    assert_eq!(report["failure_cost"]["not_checked"][0], "streams are not listed with --inventory off");
 }
 
 #[tokio::test]
@@ -300,21 +364,20 @@ async fn reports_each_missing_permission() {
             let watching = if *user == "metawatch" { name } else { "metawatch" };
             let (code, report) = run_doctor(cluster, "s1", watching, &own).await;
             let reported = found(&report, &["failed", "warning", "unknown", "note"]);
-            let healthy = (Some(0), vec![]);
             // Work out what `doctor` should report. Removing one subject can remove several permissions, or
             // none if another subject covers it.
             let missing: Vec<&str> = match (*operation, subject.as_str()) {
                 ("publish", "$SYS.REQ.SERVER.PING.STATSZ") => {
-                    return assert_eq!((code, problems(&report)), healthy, "{name}");
+                    return assert_eq!((code, problems(&report)), healthy(&report), "{name}");
                 }
                 // The user `metawatch`, which polls the servers, doesn't need permission for `USER.INFO`.
                 ("publish", "$SYS.REQ.USER.INFO") if *user == "metawatch" && traces() => {
-                    return assert_eq!((code, problems(&report)), healthy, "{name}");
+                    return assert_eq!((code, problems(&report)), healthy(&report), "{name}");
                 }
                 ("publish", "$SYS.REQ.USER.INFO") if *user == "metawatch" => return,
                 // A watcher doesn't need to subscribe to alerts.
                 ("subscribe", "metawatch.alert.>") => {
-                    return assert_eq!((code, problems(&report)), healthy, "{name}");
+                    return assert_eq!((code, problems(&report)), healthy(&report), "{name}");
                 }
                 ("publish", "metawatch.>") => {
                     vec![
@@ -334,8 +397,11 @@ async fn reports_each_missing_permission() {
                     "{name} lacks {line}: {reported:#?}"
                 );
             }
-            let others: Vec<&String> =
-                reported.iter().filter(|reported| !missing.contains(&reported.as_str())).collect();
+            let is_expected = |reported: &str| {
+                missing.contains(&reported)
+                    || (tested_version_deletes_messages() && reported.starts_with("versions:"))
+            };
+            let others: Vec<&String> = reported.iter().filter(|reported| !is_expected(reported)).collect();
             let alone = others.iter().all(|reported| {
                 [
                     "watchers:",
@@ -351,7 +417,11 @@ async fn reports_each_missing_permission() {
             let blind = ["_METAWATCH.>", "$SYS.REQ.USER.INFO"].contains(&subject.as_str());
             assert!(alone || blind || missing.len() > 1, "{name} lacks {line}: {reported:#?}");
             let optional = OPTIONAL.iter().any(|start| subject.starts_with(start));
-            assert_eq!(code, Some(if optional { 0 } else { 1 }), "{name} lacks {line}: {reported:#?}");
+            assert_eq!(
+                code,
+                if optional { healthy(&report).0 } else { Some(1) },
+                "{name} lacks {line}: {reported:#?}"
+            );
         }
     });
     let trials: Vec<_> = trials.collect();
@@ -402,7 +472,7 @@ async fn suggested_permissions_work_when_pasted() {
     let (_, report) = run_doctor(&cluster, "s1", "bare", &[]).await;
     let problems: Vec<String> =
         problems(&report).into_iter().filter(|problem| !problem.starts_with("alerts:")).collect();
-    assert!(problems.is_empty(), "{problems:#?}\n{printed_text}");
+    assert_eq!(problems, healthy(&report).1, "{printed_text}");
 }
 
 #[tokio::test]

@@ -8,8 +8,8 @@ use futures_util::StreamExt;
 use tokio::time::timeout;
 
 use self::operator::{OperatorCluster, nsc_steps};
-use crate::cluster::LONG;
 use crate::cluster::process::free_port;
+use crate::cluster::{LONG, tested_version_deletes_messages};
 use crate::fixtures::commands::eventually;
 use crate::fixtures::forward::Mock;
 use crate::readme::{commands, is_long_running};
@@ -128,11 +128,12 @@ async fn follow_quick_start(create_user: &str, is_restricted: bool) {
             // As the guide says, `doctor` warns about the user until it is restricted.
             let output = cluster.output(&step);
             let printed = String::from_utf8_lossy(&output.stdout);
-            let has_only_that_warning =
-                printed.contains("may remove servers") && printed.contains("\n1 warning\n");
+            let is_unsafe_version = tested_version_deletes_messages();
+            let count = if is_unsafe_version { "\n2 warnings\n" } else { "\n1 warning\n" };
+            let has_only_that_warning = printed.contains("may remove servers") && printed.contains(count);
             assert_eq!(
                 (output.status.success(), has_only_that_warning),
-                (is_restricted, !is_restricted),
+                (is_restricted && !is_unsafe_version, !is_restricted),
                 "{printed}"
             );
             continue;

@@ -174,6 +174,20 @@ fn unlisted_replica_is_not_taken_for_a_lost_copy() {
 }
 
 #[test]
+fn repeated_reason_does_not_hide_another() {
+    let not_checked = ["e1: skipped", "e2: skipped", "e3: skipped", "no permission", "too old"];
+    let cost = FailureCost { not_checked: not_checked.map(str::to_owned).into(), ..FailureCost::default() };
+    assert_eq!(
+        text(&cost).lines().skip(2).collect::<Vec<_>>(),
+        [
+            "Not checked: e1: skipped (and 2 more for this reason)",
+            "Not checked: no permission",
+            "Not checked: 1 more, which --format json lists"
+        ]
+    );
+}
+
+#[test]
 fn names_can_be_left_out() {
     let cost = FailureCost::of(&gather(&mut mixed(), &request(), answer), false);
     let both = text(&cost) + &serde_json::to_string(&cost).unwrap();
@@ -197,7 +211,8 @@ fn section_fits_one_screen() {
         }
         cost.short_names = ShortNames::of(cost.servers.iter().map(|it| &it.server));
         for not_checked in [0, 30] {
-            cost.not_checked = vec![format!("{} {}", "x".repeat(200), "why ".repeat(99)); not_checked];
+            let why = |number| format!("{} {} {number}", "x".repeat(200), "why ".repeat(99));
+            cost.not_checked = (0..not_checked).map(why).collect();
             let text = text(&cost);
             assert!(text.trim().lines().count() <= 21 && text.lines().all(|it| width(it) <= 80), "{text}");
             let shown = text.matches("ok-to-stop refuses:").count();

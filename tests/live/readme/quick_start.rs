@@ -11,7 +11,7 @@ use super::{commands, is_long_running, root, shell};
 use crate::cluster::application::Application;
 use crate::cluster::process::free_port;
 use crate::cluster::watch::Watching;
-use crate::cluster::{Cluster, LONG};
+use crate::cluster::{Cluster, LONG, tested_version_deletes_messages};
 use crate::fixtures::forward::Mock;
 
 pub(super) const GUIDE: &str = "docs/start.md";
@@ -87,8 +87,8 @@ async fn quick_start_delivers_crash_notification() {
             let printed = String::from_utf8_lossy(&output.stdout);
             let is_doctor = step.starts_with("metawatch doctor");
             assert_eq!(output.status.code(), Some(i32::from(is_doctor)), "$ {step}\n{output:?}");
-            let has_only_that_warning =
-                printed.contains("may remove servers") && printed.contains("\n1 warning\n");
+            let count = if tested_version_deletes_messages() { "\n2 warnings\n" } else { "\n1 warning\n" };
+            let has_only_that_warning = printed.contains("may remove servers") && printed.contains(count);
             assert_eq!(has_only_that_warning, is_doctor, "$ {step}\n{printed}");
         }
     }

@@ -42,7 +42,7 @@ use delay::Distance;
 use process::{Process, Reaper};
 pub use proxy::Mode;
 use proxy::Proxy;
-pub use version::tested_version;
+pub use version::{tested_version, tested_version_deletes_messages};
 pub use wait::LONG;
 
 const PING_JSZ: &str = "$SYS.REQ.SERVER.PING.JSZ";

@@ -1,6 +1,7 @@
 //! The manual's steps for replacing a cluster.
 
 use super::*;
+use crate::cluster::tested_version_deletes_messages;
 
 impl System {
     pub(super) async fn replace_cluster(&mut self, servers: [&'static str; 3], cluster: &str) {
@@ -30,10 +31,14 @@ impl System {
         self.start_watchers("").await;
         self.restart_forwarder().await;
         let (code, report) = run_json(&self.urls(), ADMIN, "doctor --system prod --state none").await;
-        // The test's administrator is unrestricted, which must be the only warning.
+        // The test's administrator is unrestricted, which must be the only warning besides one about the version.
         let items = report["items"].as_array().unwrap().iter();
         let problems: Vec<_> = items.filter(|it| it["outcome"] != "ok" && it["outcome"] != "note").collect();
-        assert_eq!((code, problems.len()), (1, 1), "{report:#}");
+        assert_eq!(
+            (code, problems.len()),
+            (1, 1 + usize::from(tested_version_deletes_messages())),
+            "{report:#}"
+        );
         assert!(problems[0]["text"].as_str().unwrap().contains("may remove servers"), "{report:#}");
     }
 
