@@ -177,9 +177,14 @@ async fn failure_cost_matches_a_real_failure() {
         (report["failure_cost"]["complete"] == true && allowed == 2, report)
     })
     .await;
-    // In particular, no report of a refusal was published, from which the watchers would raise META_110.
-    check_undisturbed(&mut received).await;
-    drop(received);
+    // Only the servers' trace events arrive, and no report of a refusal, from which watchers would raise META_110.
+    admin.publish("metawatch.end", "".into()).await.unwrap();
+    loop {
+        match in_time("the last message", received.next()).await.unwrap().subject.as_str() {
+            "metawatch.end" => break,
+            subject => assert!(subject.starts_with("metawatch.doctor."), "{subject}"),
+        }
+    }
     let worst = &report["failure_cost"]["servers"][0];
     let listed = |kind: &str| {
         let costs = worst["costs"].as_array().unwrap().iter().filter(|cost| cost["kind"] == kind);
