@@ -291,7 +291,7 @@ fn missing_permission_messages_fit_80_columns() {
     let expected = "warning  permission  may not do it: and so on\n         \
                     add         \"$SYS.SERVER.*.SHUTDOWN\" to subscribe\n         next        do this\n";
     assert_eq!(lines(&item, Style::new(false)), expected);
-    let report = DoctorReport::new(vec![item, Item::new("state", Outcome::Note, "x")]);
+    let report = DoctorReport::new(vec![item, Item::new("state", Outcome::Note, "x")], None);
     assert_eq!((report.code, report.summary.split("; ").next()), (1, Some("1 warning")));
 }
 
@@ -329,7 +329,7 @@ fn summary_states_outcome_and_what_was_not_tested() {
         ("test", Outcome::Ok, 0, &[in_order, unseen]),
         ("connection", Outcome::Failed, 1, &["1 failed"]),
     ] {
-        let report = DoctorReport::new(vec![Item::new(topic, outcome, "x")]);
+        let report = DoctorReport::new(vec![Item::new(topic, outcome, "x")], None);
         assert_eq!(
             (report.code, end(&report, Style::new(false))),
             (code, format!("\n{}\n", last.join("\n")))
@@ -360,4 +360,12 @@ fn permissions_are_printed_as_config_or_nsc_commands() {
         "{commands}"
     );
     assert!(commands.contains("  --allow-sub '$SRV.>,_METAWATCH.>,metawatch.alerts,"), "{commands}");
+}
+
+#[test]
+fn versions_that_delete_messages_are_counted_as_warnings() {
+    let servers = [server("s1", "c", "2.12.8"), server("s2", "c", "2.14.4")];
+    let items = [judge::deadlock, judge::meta_log_loss, judge::redeclared_stream_loss].map(|of| of(&servers));
+    let report = DoctorReport::new(items.into_iter().flatten().collect(), None);
+    assert_eq!((report.code, report.summary.split("; ").next()), (1, Some("2 warnings")));
 }
