@@ -91,6 +91,7 @@ use crate::base::name::printable;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::message::incidents::{Learned, Missed, Novelty};
 use crate::message::{Event, Heartbeat, State};
+use crate::present::runbook::RunbookUrl;
 use crate::publish::history::{HistoryQuery, HistoryReply, IncidentRecord};
 use answer::Answer;
 pub(crate) use audience::ReceiverAudience;
@@ -144,6 +145,8 @@ pub(crate) struct Post {
     pub(crate) body: Arc<str>,
     /// The document from which the other receivers' bodies are rendered; `None` for Alertmanager.
     pub(crate) document: Option<Document>,
+    /// Where the link in a rendered body leads.
+    pub(crate) runbook_url: Option<RunbookUrl>,
 }
 
 /// The forwarder's state machine, which tracks the open alerts and each receiver's backlog.
@@ -198,6 +201,12 @@ impl Forward {
     /// severity itself.
     pub(crate) fn set_only_critical(&mut self) {
         self.dispatcher.receivers.iter_mut().for_each(|receiver| receiver.only_critical = true);
+    }
+
+    /// Applies `--runbook-url`. A link is added only when a body is rendered, so it is never saved, and affects
+    /// neither what is sent nor when.
+    pub(crate) fn set_runbook_url(&mut self, base: &RunbookUrl) {
+        self.dispatcher.receivers.iter_mut().for_each(|receiver| receiver.runbook_url = Some(base.clone()));
     }
 
     /// Records the state of the connection on which alerts and heartbeats arrive.

@@ -64,6 +64,7 @@ tests:
             exp_annotations:
               summary: s3 is offline in meta group default
               description: If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Run `metawatch check` or open the status page for the likely cause and what to do.
+              runbook_url: "http://localhost:7778/runbook.md?topic=META_001#meta_001-a-peer-is-offline"
       - { eval_time: 30s, alertname: MetawatchNoFailureLeft }
       - eval_time: 2m
         alertname: MetawatchNoFailureLeft
@@ -72,6 +73,7 @@ tests:
             exp_annotations:
               summary: "Meta group default cannot tolerate another failure"
               description: The JetStream API needs a quorum. Bring back the offline peers before you restart or upgrade any other server.
+              runbook_url: "http://localhost:7778/runbook.md?topic=META_001#meta_001-a-peer-is-offline"
       - { eval_time: 2m, alertname: MetawatchQuorumLost }
       - eval_time: 3m
         alertname: MetawatchPeerOffline
@@ -80,6 +82,7 @@ tests:
             exp_annotations:
               summary: p9 is offline in meta group other
               description: If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Run `metawatch check` or open the status page for the likely cause and what to do.
+              runbook_url: "http://localhost:7778/runbook.md?topic=META_001#meta_001-a-peer-is-offline"
       - { eval_time: 3m, alertname: MetawatchNoFailureLeft }
 
   - name: the quorum is lost, and the numbers are not known while nobody leads
@@ -97,6 +100,7 @@ tests:
             exp_annotations:
               summary: "Meta group edge has lost quorum, and its JetStream API is down"
               description: If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Until enough peers are back, streams and consumers cannot be created, changed, deleted or moved.
+              runbook_url: "http://localhost:7778/runbook.md?topic=META_006#meta_006-the-quorum-is-lost"
 
   - name: any other check, with its own severity
     interval: 15s
@@ -112,6 +116,7 @@ tests:
             exp_annotations:
               summary: META_002 is firing (2 open)
               description: Run `metawatch check` or open the status page for the details and what to do.
+              runbook_url: "http://localhost:7778/runbook.md?topic=META_002#checks"
 
   - name: an unreachable meta group pages until it is back
     interval: 15s
@@ -125,6 +130,7 @@ tests:
             exp_annotations:
               summary: META_101 is firing (1 open)
               description: Run `metawatch check` or open the status page for the details and what to do.
+              runbook_url: "http://localhost:7778/runbook.md?topic=META_101#checks"
       - { eval_time: 3m, alertname: MetawatchIncident }
 
   - name: a leader that changes all the time
@@ -139,6 +145,7 @@ tests:
             exp_annotations:
               summary: Meta group default had more than 3 leaders in 10 minutes
               description: Look for a slow disk, a slow network or an overloaded server among its peers.
+              runbook_url: "http://localhost:7778/runbook.md?topic=META_003#optional-checks"
       - { eval_time: 18m, alertname: MetawatchLeaderFlapping }
 
   - name: the only watcher dies while a peer is offline and the quorum is lost, and starts again when both are back
@@ -159,6 +166,7 @@ tests:
             exp_annotations:
               summary: "Prometheus cannot scrape any watcher in job metawatch, so JetStream may be unmonitored"
               description: "Check that metawatch is running (`systemctl status metawatch`) and that Prometheus can reach its --listen address."
+              runbook_url: "http://localhost:7778/runbook.md?topic=MetawatchSilent#alerts-about-metawatch"
       - eval_time: 3m
         alertname: MetawatchPeerOffline
         exp_alerts:
@@ -166,6 +174,7 @@ tests:
             exp_annotations:
               summary: s3 is offline in meta group default
               description: If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Run `metawatch check` or open the status page for the likely cause and what to do.
+              runbook_url: "http://localhost:7778/runbook.md?topic=META_001#meta_001-a-peer-is-offline"
       - eval_time: 3m
         alertname: MetawatchQuorumLost
         exp_alerts:
@@ -173,6 +182,7 @@ tests:
             exp_annotations:
               summary: "Meta group default has lost quorum, and its JetStream API is down"
               description: If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Until enough peers are back, streams and consumers cannot be created, changed, deleted or moved.
+              runbook_url: "http://localhost:7778/runbook.md?topic=META_006#meta_006-the-quorum-is-lost"
       - { eval_time: 7m, alertname: MetawatchSilent }
       - { eval_time: 7m, alertname: MetawatchPeerOffline }
       - { eval_time: 7m, alertname: MetawatchQuorumLost }
@@ -191,6 +201,7 @@ tests:
             exp_annotations:
               summary: p3 is offline in meta group default
               description: If most servers have JetStream disabled, do not restart, reload or enlarge a volume before you have read `metawatch explain meta-log`. Run `metawatch check` or open the status page for the likely cause and what to do.
+              runbook_url: "http://localhost:7778/runbook.md?topic=META_001#meta_001-a-peer-is-offline"
       - { eval_time: 10m45s, alertname: MetawatchPeerOffline }
 
   - name: there never was a watcher
@@ -205,6 +216,7 @@ tests:
             exp_annotations:
               summary: "Prometheus cannot scrape any watcher, so JetStream may be unmonitored"
               description: "Check that metawatch is running (`systemctl status metawatch`) and that Prometheus can reach its --listen address."
+              runbook_url: "http://localhost:7778/runbook.md?topic=MetawatchSilent#alerts-about-metawatch"
 
   - name: there are watchers, and none of them watches
     interval: 15s
@@ -222,10 +234,12 @@ tests:
             exp_annotations:
               summary: "No watcher in job metawatch is monitoring the NATS servers, so an outage would go unnoticed"
               description: Check /readyz on each watcher for the reason.
+              runbook_url: "http://localhost:7778/runbook.md?topic=MetawatchNotReady#alerts-about-metawatch"
           - exp_labels: { severity: critical, job: other }
             exp_annotations:
               summary: "No watcher in job other is monitoring the NATS servers, so an outage would go unnoticed"
               description: Check /readyz on each watcher for the reason.
+              runbook_url: "http://localhost:7778/runbook.md?topic=MetawatchNotReady#alerts-about-metawatch"
       - eval_time: 3m
         alertname: MetawatchNotReady
         exp_alerts:
@@ -233,6 +247,7 @@ tests:
             exp_annotations:
               summary: The watcher at a cannot poll the NATS servers
               description: Check its /readyz endpoint and its log for the reason.
+              runbook_url: "http://localhost:7778/runbook.md?topic=MetawatchNotReady#alerts-about-metawatch"
 
   - name: the active watcher cannot be scraped, and its standby hears it
     interval: 15s
@@ -258,6 +273,7 @@ tests:
             exp_annotations:
               summary: "2 watchers in job metawatch are active at once, so you may get duplicate alerts"
               description: "They cannot reach each other. Look for a network partition, a missing permission for metawatch.watcher.*, or two NATS systems in one scrape job."
+              runbook_url: "http://localhost:7778/runbook.md?topic=MetawatchTwoSpeakers#alerts-about-metawatch"
 
   - name: events wait at the active watcher, and are lost
     interval: 15s
@@ -278,6 +294,7 @@ tests:
             exp_annotations:
               summary: The watcher at a cannot deliver alert events (3 queued)
               description: Either its alert connection is down, or the stream is not acknowledging the events. Check its log.
+              runbook_url: "http://localhost:7778/runbook.md?topic=MetawatchEventsWaiting#alerts-about-metawatch"
       - { eval_time: 2m, alertname: MetawatchEventsLost }
       - eval_time: 3m
         alertname: MetawatchEventsLost
@@ -286,6 +303,7 @@ tests:
             exp_annotations:
               summary: The watcher at a has dropped alert events
               description: Its heartbeats, its status page and metawatch_incidents still show every open incident.
+              runbook_url: "http://localhost:7778/runbook.md?topic=MetawatchEventsWaiting#alerts-about-metawatch"
       - eval_time: 6m
         alertname: MetawatchLosing
         exp_alerts:
@@ -293,6 +311,7 @@ tests:
             exp_annotations:
               summary: The watcher at a keeps dropping monitoring data (replies)
               description: Check its log for the cause and what to do.
+              runbook_url: "http://localhost:7778/runbook.md?topic=MetawatchLosing#alerts-about-metawatch"
       - eval_time: 6m
         alertname: MetawatchUnsaved
         exp_alerts:
@@ -300,6 +319,7 @@ tests:
             exp_annotations:
               summary: The watcher at a cannot write its state file
               description: It would forget its open incidents if it restarted now. Check its disk.
+              runbook_url: "http://localhost:7778/runbook.md?topic=MetawatchUnsaved#alerts-about-metawatch"
 
   - name: a rolling restart costs a watcher a few messages, twice
     interval: 15s

@@ -13,3 +13,5 @@ pub(crate) const META_107: &str = "META_107";
 pub(crate) const SERVER_008: &str = "SERVER_008";
 pub(crate) const META_108: &str = "META_108";
 pub(crate) const META_109: &str = "META_109";
+/// A test alert.
+pub(crate) const METAWATCH_000: &str = "METAWATCH_000";

@@ -10,7 +10,7 @@ use crate::publish::event::Outgoing;
 
 /// The check code of the test alert. It has the same form as the real codes, because Alertmanager routes
 /// match on that form.
-const CODE: &str = "METAWATCH_000";
+const CODE: &str = crate::base::code::METAWATCH_000;
 
 pub(crate) struct TestAlert<'a> {
     pub(crate) settings: &'a Settings,

@@ -17,6 +17,7 @@ use super::notification::Annotations;
 use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
 use crate::base::stamp::Stamp;
+use crate::present::runbook::RunbookUrl;
 
 /// How often an open warning is re-sent.
 pub(crate) const AGAIN: Duration = Duration::from_secs(60);
@@ -42,11 +43,23 @@ const POST_MAX: usize = 64;
 #[derive(Serialize)]
 struct Alert<'a> {
     labels: &'a AlertIdentity,
-    annotations: &'a Annotations,
+    annotations: PostedAnnotations<'a>,
     #[serde(rename = "startsAt")]
     starts_at: String,
     #[serde(rename = "endsAt")]
     ends_at: String,
+    /// The same link as `runbook_url`. Alertmanager's default templates and its web interface show this one as
+    /// "Source".
+    #[serde(rename = "generatorURL", skip_serializing_if = "Option::is_none")]
+    generator_url: Option<String>,
+}
+
+#[derive(Serialize)]
+struct PostedAnnotations<'a> {
+    #[serde(flatten)]
+    saved: &'a Annotations,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    runbook_url: Option<String>,
 }
 
 pub(super) type AlertmanagerAlerts = BTreeMap<AlertIdentity, AlertmanagerAlert>;
@@ -209,6 +222,7 @@ impl PostedStates {
         &mut self,
         alerts: &AlertmanagerAlerts,
         systems: &Systems,
+        runbook_url: Option<&RunbookUrl>,
         now: Stamp,
     ) -> Option<String> {
         let due = || alerts.values().filter(|alert| self.is_due(alert, systems, now));
@@ -248,7 +262,9 @@ impl PostedStates {
             let latest = min_by_key(end, earlier, |at| at.wall_ns());
             let start = if alert.since.wall_ns() > latest.wall_ns() { latest } else { alert.since };
             let (starts_at, ends_at) = (start.to_string(), end.to_string());
-            Alert { labels: &alert.identity, annotations: &alert.annotations, starts_at, ends_at }
+            let link = runbook_url.and_then(|base| base.link(alert.annotations.get("explain")?));
+            let annotations = PostedAnnotations { saved: &alert.annotations, runbook_url: link.clone() };
+            Alert { labels: &alert.identity, annotations, starts_at, ends_at, generator_url: link }
         });
         // A list of strings can always be serialized.
         serde_json::to_string(&alerts.collect::<Vec<_>>()).ok()

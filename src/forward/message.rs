@@ -4,10 +4,12 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use super::document::{Content, Document, EventFields, Impact, IncidentChange, OwnAlert, QuorumResolution};
+use crate::base::code;
 use crate::base::name::{printable, shortened};
 use crate::base::rejection::Rejection;
 use crate::decide::asset_text::describe_asset_counts;
 use crate::message::{Advice, AssetImpact, Severity, State};
+use crate::present::runbook::RunbookUrl;
 use crate::publish::event::explain_command;
 use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
 
@@ -16,6 +18,8 @@ pub(super) const QUIET: &str = "MetawatchQuiet";
 pub(super) const QUIET_ADVICE: &str = "check that the NATS servers and the watchers are running, and that the \
     forwarder can reach NATS. Also look for stalled storage on the servers, and for rejected credentials in the \
     watchers' logs. If most servers have disabled JetStream, read `metawatch explain meta-log` before you restart any";
+
+const LINK_TEXT: &str = "Open the runbook entry";
 
 /// The maximum length of a name, and of PagerDuty's `dedup_key`, in bytes.
 const NAME_MAX: usize = 255;
@@ -59,6 +63,8 @@ pub(crate) struct Message {
     advice: Vec<String>,
     /// The `metawatch explain` command for an open alert.
     pub(super) explain: String,
+    /// The link to the runbook entry that `explain` prints.
+    runbook_url: String,
     /// The first line of a chat message, such as `CRITICAL: prod: s3 crashed.`
     headline: String,
     /// The lines of text below the headline.
@@ -110,11 +116,22 @@ impl Message {
                 ..basic(id, *state, Severity::Critical, summary)
             },
         };
-        if message.is_open() && !matches!(*document.content, Content::Test(_)) {
-            message.explain = explain_command(&message.check, Some(message.topic()));
+        if message.is_open() {
+            // A test has a link too, which shows whether the receivers accept it and whether it can be opened.
+            let check = if matches!(*document.content, Content::Test(_)) {
+                code::METAWATCH_000
+            } else {
+                &message.check
+            };
+            message.explain = explain_command(check, Some(message.topic()));
         }
         message.details = message.lines(is_over);
         message
+    }
+
+    /// Adds the link to the runbook, if the alert is open.
+    pub(crate) fn with_link(self, base: Option<&RunbookUrl>) -> Self {
+        Self { runbook_url: base.and_then(|base| base.link(&self.explain)).unwrap_or_default(), ..self }
     }
 
     /// Creates a message from the fields that every kind of document has.
@@ -156,6 +173,7 @@ impl Message {
             is_local: false,
             advice: Vec::new(),
             explain: String::new(),
+            runbook_url: String::new(),
             headline: clipped(&headline, HEADLINE_MAX),
             details: Vec::new(),
             document: document.clone(),
@@ -253,14 +271,20 @@ impl Message {
         warning.into_iter().chain(facts).chain(steps).collect()
     }
 
-    /// Returns the body for a Slack incoming webhook. It is plain text, so that a name can't turn into a
-    /// mention or a link.
+    /// Returns the body for a Slack incoming webhook. Except for our own link, it is plain text, so that a name
+    /// can't turn into a mention or a link.
     pub(crate) fn for_slack(&self) -> String {
         let escaped = |text: &str| {
             shortened(&text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"), SECTION_MAX)
         };
         let section = |text: &str| json!({"type": "section", "text": {"type": "plain_text", "text": escaped(text), "emoji": false}});
-        let blocks = [section(&self.headline), section(&self.details.join("\n"))];
+        let mut blocks = vec![section(&self.headline), section(&self.details.join("\n"))];
+        if !self.runbook_url.is_empty() {
+            // A button would make Slack call the app's interactivity URL, which an incoming webhook doesn't have.
+            let link = format!("<{}|{LINK_TEXT}>", self.runbook_url);
+            blocks
+                .push(json!({"type": "section", "text": {"type": "mrkdwn", "text": link, "verbatim": true}}));
+        }
         let body = json!({
             "text": escaped(&self.headline), "blocks": blocks,
             "mrkdwn": false, "parse": "none", "unfurl_links": false, "unfurl_media": false,
@@ -275,6 +299,9 @@ impl Message {
         let is_open = self.is_open();
         if is_open {
             (body["event_action"], body["client"]) = ("trigger".into(), "metawatch".into());
+        }
+        if !self.runbook_url.is_empty() {
+            body["links"] = json!([{"href": self.runbook_url, "text": LINK_TEXT}]);
         }
         // The warning about a removal travels in the resolution, because another trigger would page again if a
         // second forwarder had already resolved the incident.

@@ -15,6 +15,7 @@ use crate::base::log::Line;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::message::State;
+use crate::present::runbook::RunbookUrl;
 
 /// What has yet to be delivered to a receiver.
 #[derive(Clone, Debug)]
@@ -58,6 +59,7 @@ pub(super) struct Receiver {
     pub(super) audience: ReceiverAudience,
     /// Whether `--only-critical` is set, so that the receiver gets only pages and their resolutions.
     pub(super) only_critical: bool,
+    pub(super) runbook_url: Option<RunbookUrl>,
     /// Whether the in-flight post is outdated: an alert that has since resolved, or a resolution whose alert
     /// has fired again.
     pub(super) is_already_over: bool,
@@ -84,6 +86,7 @@ impl Receiver {
             },
             audience: ReceiverAudience::Program,
             only_critical: false,
+            runbook_url: None,
             is_already_over: false,
             accepted: AcceptedPosts::default(),
             in_flight: false,
@@ -246,12 +249,15 @@ impl Receiver {
             return None;
         }
         let post = match &mut self.backlog {
-            ReceiverBacklog::States(posted) => posted.next(alerts, systems, now).map(|body| Post {
-                receiver,
-                key: None,
-                body: body.into(),
-                document: None,
-            }),
+            ReceiverBacklog::States(posted) => {
+                posted.next(alerts, systems, self.runbook_url.as_ref(), now).map(|body| Post {
+                    receiver,
+                    key: None,
+                    body: body.into(),
+                    document: None,
+                    runbook_url: None,
+                })
+            }
             ReceiverBacklog::Events(queue) => {
                 let mut next = queue.next(systems, now);
                 while self.audience == ReceiverAudience::Chat
@@ -267,6 +273,7 @@ impl Receiver {
                     key: Some(id),
                     body: document.json.clone(),
                     document: Some(document),
+                    runbook_url: self.runbook_url.clone(),
                 });
                 // If an alert has fired again, mark its queued resolution as outdated only for a plain
                 // webhook. A chat can show the resolution as usual, because it has no page that could be

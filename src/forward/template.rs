@@ -14,6 +14,7 @@ use super::notification::{HeartbeatGap, Notification};
 use crate::base::code;
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
+use crate::present::runbook::RunbookUrl;
 
 /// The largest template, in bytes. It also limits the length of an expression, which MiniJinja doesn't.
 pub(crate) const BYTES_MAX: usize = 32 << 10;
@@ -49,8 +50,10 @@ impl BodyTemplate {
         let mut template = template?;
         let mut is_empty = true;
         for (kind, document) in samples() {
-            let body = template.render(&Message::new(&document, false));
-            is_empty &= body.map_err(|why| format!("{why} (when rendering {kind})"))?.is_none();
+            for base in [None, Some(&RunbookUrl::new("http://localhost"))] {
+                let body = template.render(&Message::new(&document, false).with_link(base));
+                is_empty &= body.map_err(|why| format!("{why} (when rendering {kind})"))?.is_none();
+            }
         }
         if is_empty {
             return Err("it renders nothing, even for a critical alert".to_owned());
@@ -246,6 +249,7 @@ mod tests {
             ("[{% if state == 'resolved' %}\n{{ 1 | nope }}{% endif %}]", "line 2: unknown filter"),
             ("[\"{{ event.peer.name }}\"]", "when rendering missing heartbeats"),
             ("[\n{{ summary }}]", "not render valid JSON: expected value at line 2 column 1"),
+            ("[{% if runbook_url %}{{ runbook_url }}{% endif %}]", "not render valid JSON"),
             ("", "renders nothing"),
             ("{{ 'x' * 300000 }}", "more than"),
             ("{% for a in range(999) %}{% for b in range(999) %}{% endfor %}{% endfor %}", "fuel"),

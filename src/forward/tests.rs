@@ -26,6 +26,7 @@ mod promises;
 mod rejections;
 mod removal;
 mod restart;
+mod runbook_links;
 mod silence;
 
 const FIRING: &str =

@@ -18,7 +18,8 @@ pub(crate) const STYLE: &str = include_str!("page/page.css");
 const PAGE: &str = include_str!("page/page.html");
 
 /// A runbook hint for browsers that have JavaScript disabled.
-const ALL_DOWN: &str = "<p>If no server is responding, read <code>metawatch explain all-down</code>.</p>";
+const ALL_DOWN: &str = "<p>If no server is responding, read \
+    <a href=\"procedures.md?topic=all-down\"><code>metawatch explain all-down</code></a>.</p>";
 
 /// The dimensions of the plain-text view that the status page shows when JavaScript is disabled.
 const SIZE: Size = Size { columns: 100, rows: 120 };
@@ -67,7 +68,7 @@ fn display_labels() -> String {
 
 /// Replaces each `{{name}}` placeholder in a single pass, so that placeholders inside a value aren't
 /// expanded.
-fn fill_template(template: &str, parts: &[(&str, String)]) -> String {
+pub(super) fn fill_template(template: &str, parts: &[(&str, String)]) -> String {
     let mut page = String::new();
     let mut rest = template;
     while let Some((before, after)) = rest.split_once("{{") {
@@ -81,7 +82,7 @@ fn fill_template(template: &str, parts: &[(&str, String)]) -> String {
     page
 }
 
-fn escape_html(text: &str) -> String {
+pub(super) fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")

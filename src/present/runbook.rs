@@ -1,17 +1,36 @@
-//! The runbook and the procedures from the manual, as text for a terminal.
+//! The runbook and the procedures from the manual, as text for a terminal and as web pages.
 //!
 //! An entry begins with `## CODE: title`, or `## CODE, CODE: title` if it has several names. Below it,
 //! `### cause, cause` begins the section about those causes. A short entry is a table row instead:
 //! `| CODE: title | meaning | action |`.
 //! If an entry names one of our Prometheus alerts between backticks, it documents that alert too.
 
+pub(crate) mod html;
+mod link;
 mod markdown;
+
+use std::sync::LazyLock;
 
 use crate::message::CauseKind;
 use crate::present::text::style::{Style, Tone, wrapped};
+pub(crate) use link::RunbookUrl;
+use link::Topic;
 
-const ALERTS: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("METAWATCH_RUNBOOK")));
-const PROCEDURES: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("METAWATCH_PROCEDURES")));
+/// A file of the manual that is embedded in the program.
+#[derive(Clone, Copy)]
+struct Guide {
+    file: &'static str,
+    text: &'static str,
+}
+
+const ALERTS: Guide = Guide {
+    file: "runbook.md",
+    text: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("METAWATCH_RUNBOOK"))),
+};
+const PROCEDURES: Guide = Guide {
+    file: "procedures.md",
+    text: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("METAWATCH_PROCEDURES"))),
+};
 
 const ACTION: &str = "Action";
 /// The labels that begin the parts of an entry, in order. Alerts use the first three, and procedures the
@@ -23,6 +42,7 @@ const PARTS: [&str; 5] = [ACTION, "Diagnosis", "Caution", "Steps", "Background"]
 pub(crate) struct RunbookEntry {
     pub(crate) code: &'static str,
     pub(crate) title: &'static str,
+    file: &'static str,
     /// The heading above the entry, which is not its own if the entry is a table row.
     heading: &'static str,
     body: &'static str,
@@ -30,39 +50,60 @@ pub(crate) struct RunbookEntry {
     row_action: Option<&'static str>,
 }
 
-/// Returns the alerts and then the procedures, in the order of the manual.
-pub(crate) fn entries() -> impl Iterator<Item = RunbookEntry> {
-    entries_in(ALERTS).chain(entries_in(PROCEDURES))
+/// A part of an entry, in the form that every output format starts from.
+enum Block {
+    /// A heading, and the Markdown below it.
+    Text { heading: String, text: String },
+    /// The list of the entry's causes.
+    Causes,
 }
 
-fn entries_in(page: &'static str) -> impl Iterator<Item = RunbookEntry> {
-    let sections = page.split("\n## ").skip(1).filter_map(|section| section.split_once('\n'));
-    sections.flat_map(|(heading, body)| -> Vec<_> {
+/// Returns the alerts and then the procedures, in the order of the manual.
+pub(crate) fn entries() -> impl Iterator<Item = RunbookEntry> {
+    static ENTRIES: LazyLock<Vec<RunbookEntry>> =
+        LazyLock::new(|| entries_in(ALERTS).chain(entries_in(PROCEDURES)).collect());
+    ENTRIES.iter().copied()
+}
+
+/// Returns the entry with this code, or else the one that covers this Prometheus alert. Case is ignored.
+pub(crate) fn find(code: &str) -> Option<RunbookEntry> {
+    let is_wanted = |name: &str| name.eq_ignore_ascii_case(code);
+    let by_alias = || entries().find(|entry| entry.aliases().any(is_wanted));
+    entries().find(|entry| is_wanted(entry.code)).or_else(by_alias)
+}
+
+fn entries_in(Guide { file, text }: Guide) -> impl Iterator<Item = RunbookEntry> {
+    let sections = text.split("\n## ").skip(1).filter_map(|section| section.split_once('\n'));
+    sections.flat_map(move |(heading, body)| -> Vec<_> {
         let heading = heading.trim_end();
         match heading.split_once(": ") {
             Some((codes, title)) => names_in(codes)
-                .map(|code| RunbookEntry { code, title, heading, body, row_action: None })
+                .map(|code| RunbookEntry { code, title, file, heading, body, row_action: None })
                 .collect(),
-            None => body.lines().filter_map(|row| entry_in_row(heading, row)).collect(),
+            None => body.lines().filter_map(|row| entry_in_row(file, heading, row)).collect(),
         }
     })
 }
 
-fn entry_in_row(heading: &'static str, row: &'static str) -> Option<RunbookEntry> {
+fn entry_in_row(file: &'static str, heading: &'static str, row: &'static str) -> Option<RunbookEntry> {
     let mut cells = row.strip_prefix('|')?.split('|').map(str::trim);
     let (code, title) = cells.next()?.split_once(": ")?;
-    Some(RunbookEntry { code, title, heading, body: cells.next()?, row_action: Some(cells.next()?) })
+    Some(RunbookEntry { code, title, file, heading, body: cells.next()?, row_action: Some(cells.next()?) })
 }
 
 impl RunbookEntry {
     /// Returns the names of the Prometheus alerts that this entry also covers.
-    pub(crate) fn aliases(&self) -> impl Iterator<Item = &'static str> {
+    fn aliases(&self) -> impl Iterator<Item = &'static str> {
         self.body.split('`').skip(1).step_by(2).filter(|quoted| quoted.starts_with("Metawatch"))
     }
 
     /// Returns the heading and the text of each `###` section, which covers particular causes of the alert.
     fn sections(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         self.body.split("\n### ").skip(1).filter_map(|section| section.split_once('\n'))
+    }
+
+    fn section(&self, cause: Option<&str>) -> Option<(&'static str, &'static str)> {
+        self.sections().find(|(heading, _)| names_in(heading).any(|own| Some(own) == cause))
     }
 
     /// Returns the causes that have a section of their own.
@@ -79,24 +120,19 @@ impl RunbookEntry {
         serde_json::from_value(cause.into()).is_ok_and(|kind: CauseKind| kind.to_string() == cause)
     }
 
-    /// Renders the entry. Under each heading (Action first), the text for `cause` precedes the general text.
-    /// If the entry has per-cause sections but no cause is given, the causes are listed instead of an action.
-    pub(crate) fn text(&self, cause: Option<&str>, style: Style, columns: usize) -> String {
-        let block = |heading: &str, markdown: &str| {
-            format!(
-                "{}\n{}",
-                style.paint(Tone::Strong, heading),
-                markdown::render(markdown, style, columns, link_text)
-            )
-        };
+    /// Returns the parts of the entry, beginning with its title. Under each heading (Action first), the text for
+    /// `cause` precedes the general text. If the entry has per-cause sections but no cause is given, the causes are
+    /// listed instead of an action.
+    fn blocks(&self, cause: Option<&str>) -> Vec<Block> {
+        let block = |heading: &str, text: &str| Block::Text { heading: heading.into(), text: text.into() };
         let general = self.body.split("\n### ").next().unwrap_or_default();
-        let section = self.sections().find(|(heading, _)| names_in(heading).any(|own| Some(own) == cause));
+        let section = self.section(cause);
         let mut blocks = vec![block(&format!("{}: {}", self.code, self.title), until_next_part(general))];
         blocks.extend(match section {
             Some((heading, text)) => {
                 Some(block(&format!("Cause: {}", heading.trim()), until_next_part(text)))
             }
-            None => self.list_of_causes(style, columns),
+            None => self.causes().next().map(|_| Block::Causes),
         });
         for label in PARTS {
             let specific = section.and_then(|(_, text)| part(text, label));
@@ -112,36 +148,37 @@ impl RunbookEntry {
                 blocks.push(block(label, &texts.join("\n\n")));
             }
         }
-        blocks.join("\n")
+        blocks
     }
 
-    /// Lists the causes, each with the first sentence about it. `None` if the entry has no causes.
-    fn list_of_causes(&self, style: Style, columns: usize) -> Option<String> {
-        let first = self.causes().next()?;
+    /// Renders the entry for a terminal.
+    pub(crate) fn text(&self, cause: Option<&str>, style: Style, columns: usize) -> String {
+        let render = |block| match block {
+            Block::Text { heading, text } => format!(
+                "{}\n{}",
+                style.paint(Tone::Strong, &heading),
+                markdown::render(&text, style, columns, link_text)
+            ),
+            Block::Causes => self.list_of_causes(style, columns),
+        };
+        self.blocks(cause).into_iter().map(render).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Lists the causes, each with the first sentence about it.
+    fn list_of_causes(&self, style: Style, columns: usize) -> String {
         let mut text = format!("{}\n", style.paint(Tone::Strong, "Causes"));
         for (heading, section) in self.sections() {
-            let paragraph = section.trim_start().lines().next().unwrap_or_default();
-            let sentence = paragraph.split_inclusive(". ").next().unwrap_or_default().trim_end();
-            let lines = wrapped(&format!("{}: {sentence}", heading.trim()), columns.saturating_sub(4));
-            text += &format!("  {}\n", lines.join("\n    "));
+            let item = format!("{}: {}", heading.trim(), first_sentence(section));
+            text += &format!("  {}\n", wrapped(&item, columns.saturating_sub(4)).join("\n    "));
         }
-        Some(
-            text + &format!(
-                "\n  To see what to do, name the cause: metawatch explain {} {first}\n",
-                self.code
-            ),
-        )
+        let first = self.causes().next().unwrap_or_default();
+        text + &format!("\n  To see what to do, name the cause: metawatch explain {} {first}\n", self.code)
     }
+}
 
-    /// Converts a link anchor into the arguments of `metawatch explain`. Returns `None` if the anchor is
-    /// outside this entry.
-    fn topic_at(&self, anchor: &str) -> Option<String> {
-        if self.row_action.is_none() && markdown::anchor(self.heading) == anchor {
-            return Some(self.code.to_owned());
-        }
-        let (heading, _) = self.sections().find(|(heading, _)| markdown::anchor(heading) == anchor)?;
-        Some(format!("{} {}", self.code, names_in(heading).next()?))
-    }
+fn first_sentence(markdown: &str) -> &str {
+    let paragraph = markdown.trim_start().lines().next().unwrap_or_default();
+    paragraph.split_inclusive(". ").next().unwrap_or_default().trim_end()
 }
 
 fn names_in(heading: &str) -> impl Iterator<Item = &str> {
@@ -161,10 +198,8 @@ fn until_next_part(markdown: &str) -> &str {
 /// Turns a link into something that a terminal user can follow: the `explain` command for another entry, or
 /// else the link's text as a title in the manual.
 fn link_text(words: &str, target: &str) -> String {
-    let topic =
-        target.split_once('#').and_then(|(_, anchor)| entries().find_map(|entry| entry.topic_at(anchor)));
-    match topic {
-        Some(topic) => format!("{words} (`metawatch explain {topic}`)"),
+    match Topic::at(target) {
+        Some(topic) => format!("{words} (`metawatch explain {}`)", topic.name(' ')),
         None => format!("\"{words}\" in the manual"),
     }
 }
@@ -190,10 +225,10 @@ mod tests {
             assert_eq!(entries().filter(|entry| entry.code == code).count(), 1, "{code}");
         }
         for check in CHECKS {
-            let is_listed = ALERTS.lines().any(|line| line.starts_with(&format!("| [{}]", check.code)));
+            let is_listed = ALERTS.text.lines().any(|line| line.starts_with(&format!("| [{}]", check.code)));
             assert_eq!(is_listed, check.usual, "{}", check.code);
         }
-        let headings = [ALERTS, PROCEDURES].into_iter().flat_map(str::lines);
+        let headings = [ALERTS.text, PROCEDURES.text].into_iter().flat_map(str::lines);
         for heading in headings.filter_map(|line| line.strip_prefix("## ")) {
             let has_entry = entries().any(|entry| entry.heading == heading);
             assert!(has_entry || heading == "Checks", "`{heading}` is not `CODE: title`");
@@ -221,7 +256,8 @@ mod tests {
     #[test]
     fn links_lead_to_whole_procedures() {
         let jump = regex::Regex::new(r"(?i)\[[^\]]*\bsteps? \d[^\]]*\]\(|steps? \d+ there").unwrap();
-        let jumps: Vec<_> = [ALERTS, PROCEDURES].iter().flat_map(|text| jump.find_iter(text)).collect();
+        let jumps: Vec<_> =
+            [ALERTS.text, PROCEDURES.text].iter().flat_map(|text| jump.find_iter(text)).collect();
         assert!(jumps.is_empty(), "{jumps:#?}");
     }
 

@@ -215,6 +215,8 @@ pub(crate) struct IncidentStatus {
     pub(crate) diagnosis: Vec<Diagnosis>,
     /// What to do next. The suggested commands include this process's connection flags.
     pub(crate) advice: Vec<Advice>,
+    /// The command that prints the runbook entry for this cause, as in an event.
+    pub(crate) explain: String,
     /// How often the alert fired again shortly after it was resolved.
     pub(crate) flaps: u32,
 }

@@ -5,6 +5,7 @@ mod args;
 mod format;
 mod ping;
 mod receiver;
+mod runbook_url;
 mod saver;
 mod setup;
 mod subscriptions;
@@ -24,6 +25,7 @@ use crate::base::stamp::Stamp;
 use crate::doctor::forwarders;
 use crate::forward::answer::{Answer, Meaning};
 use crate::forward::{ConnectionStatus, Forward, ForwardRules, ReceiverKind};
+use crate::present::runbook::RunbookUrl;
 use crate::shell::clock::Clock;
 use crate::shell::daemon::log;
 use crate::shell::files::state_file::StateLocation;
@@ -54,12 +56,13 @@ pub(crate) async fn run(
     tokio::pin!(shutdown);
     let receivers = receivers(args, env)?;
     let ping_service = PingService::from_args(args, env)?;
+    let runbook_url = runbook_url::parse(args.runbook_url.as_ref())?;
     let clock = Clock::new();
     let usual = || saver::default_location(env, connection, &args.prefix, &names(&receivers));
     let (saver, restored) = Saver::open(&args.state.as_deref().map_or_else(usual, StateLocation::named))?;
     let connection = &connection.with_state_file(saver.path.as_deref());
     let status = StatusLine::of(env);
-    let mut forward = forwarder(&receivers, args, clock.now());
+    let mut forward = forwarder(&receivers, args, runbook_url, clock.now());
     if let Some(restored) = restored {
         forward.restore(restored, clock.now()).iter().for_each(log);
         forward.hold_restored_pages(clock.now());
@@ -131,7 +134,7 @@ pub(crate) async fn test(args: &ForwardArgs, env: &Env) -> Result<Vec<(String, A
     // Validate `--ping-url` before sending anything, because the test alert pages real people.
     PingService::from_args(args, env)?;
     let now = Clock::new().now();
-    let mut forward = forwarder(&receivers, args, now);
+    let mut forward = forwarder(&receivers, args, runbook_url::parse(args.runbook_url.as_ref())?, now);
     forward.test(now).iter().for_each(log);
     let mut answers = Vec::new();
     while let Some(post) = forward.poll_post(now) {
@@ -166,10 +169,18 @@ fn names(receivers: &[HttpReceiver]) -> Vec<(ReceiverKind, String)> {
     receivers.iter().map(|receiver| (receiver.format.kind(), receiver.name.clone())).collect()
 }
 
-fn forwarder(receivers: &[HttpReceiver], args: &ForwardArgs, now: Stamp) -> Forward {
+fn forwarder(
+    receivers: &[HttpReceiver],
+    args: &ForwardArgs,
+    runbook_url: Option<RunbookUrl>,
+    now: Stamp,
+) -> Forward {
     let rules = ForwardRules { only_firing: args.only_firing, keep: args.keep };
     let mut forward = Forward::new(names(receivers), rules, now);
     forward.set_host(&super::host::HOST);
+    if let Some(base) = runbook_url {
+        forward.set_runbook_url(&base);
+    }
     if args.only_critical {
         forward.set_only_critical();
     }

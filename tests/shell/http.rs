@@ -84,6 +84,24 @@ async fn status_page_is_served_with_security_headers() {
 }
 
 #[tokio::test]
+async fn runbook_is_served_before_the_first_poll() {
+    let server = serve(&[]);
+    for (path, status, words) in [
+        ("/runbook.md?topic=META_001.crashed", 200, "<h2>Cause: crashed, "),
+        ("/runbook.md?utm_source=chat&topic=META%5F006", 200, "<h1>META_006: "),
+        ("/procedures.md?topic=scale-down", 200, "<h1>scale-down: "),
+        // The status page's script doesn't know which file has a topic.
+        ("/runbook.md?topic=rejoin", 200, "<h1>rejoin: "),
+        ("/runbook.md", 200, "?topic=verify#"),
+        ("/runbook.md?topic=%3Cb%3Emarker%ff", 404, "?topic=META_001#"),
+    ] {
+        let response = get(server.address, &format!("GET {path}"), "").await;
+        assert_response(&response, status, &["content-type: text/html", "content-security-policy", words]);
+        assert!(!response.contains("marker"), "{response}");
+    }
+}
+
+#[tokio::test]
 async fn metrics_format_follows_request_headers() {
     let server = serve(&[]);
     let address = server.address;

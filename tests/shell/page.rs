@@ -71,6 +71,42 @@ async fn escapes_names_and_does_not_leak_memory() {
 
 #[tokio::test]
 #[ignore = "slow: tests/run runs it"]
+async fn alert_leads_to_its_runbook_entry_and_procedure() {
+    let Some(mut browser) = Browser::start() else { return };
+    let options = HttpOptions { listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), hosts: Vec::new() };
+    let server = HttpServer::start(options).unwrap();
+    let mut world =
+        World { groups: vec![group(&["s1", "s2", "s3", "s4", "s5"], "c1", "")], ..World::default() };
+    let mut test_watcher = TestWatcher::new(Limits::PAGE);
+    test_watcher.watch(&world, 3);
+    for name in ["s4", "s5"] {
+        let lost = world.groups[0].server(name).unwrap();
+        (lost.reply_mode, lost.isolated) = (ReplyMode::Silent, true);
+    }
+    test_watcher.watch(&world, 12);
+    server.serve(document_of(&test_watcher));
+    browser.helper.send(json!(["open", format!("http://{}/", server.address)])).await;
+    browser.wait("document.querySelectorAll('.incident > a').length === 2").await;
+    let unfolded = "[...document.querySelectorAll('.incident > ol')].map(list => list.children.length)";
+    assert_eq!(browser.helper.send(json!(["tell", unfolded])).await, json!([3, 3]));
+    for (link, title) in [
+        (".incident > a", "META_001 crashed: "),
+        ("main a[href*=rejoin]", "rejoin: "),
+        ("nav a[href*=runbook]", "Runbook"),
+    ] {
+        browser.helper.send(json!(["tell", format!("document.querySelector('{link}').click()")])).await;
+        browser
+            .wait(&format!("document.title.startsWith('{title}') && document.readyState === 'complete'"))
+            .await;
+        assert_eq!(browser.helper.send(json!(["tell", "scrollY"])).await, 0, "a warning may be at the top");
+        browser.picture(&format!("runbook-{}", title.split([' ', ':']).next().unwrap())).await;
+    }
+    assert_eq!(browser.helper.send(json!(["violations"])).await, json!([]));
+    browser.helper.end().await;
+}
+
+#[tokio::test]
+#[ignore = "slow: tests/run runs it"]
 async fn long_names_fit_phone_screen() {
     let Some(mut browser) = Browser::start() else { return };
     let pods = |site: &str| [0, 1, 2].map(|number| format!("nats-{number}.{site}.prod.svc.cluster.local"));

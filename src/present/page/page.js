@@ -87,10 +87,16 @@
     button.textContent = 'Copied';
     setTimeout(() => { button.textContent = 'Copy'; }, 1500);
   };
+  // The runbook page that shows what a `metawatch explain` command prints. Any other text has none.
+  const pageOf = text => {
+    const [, name, cause] = /^metawatch explain ([\w-]+)(?: (\w+))?$/.exec(text) || [];
+    return name && `runbook.md?topic=${name}${cause ? `.${cause}` : ''}`;
+  };
+  const code = text => el('code', {}, pageOf(text) ? el('a', { href: pageOf(text) }, text) : text);
   const command = (text, key) => {
     const button = el('button', { type: 'button', 'aria-label': `Copy: ${text}`, 'data-key': `copy ${key}` }, 'Copy');
     button.addEventListener('click', () => copy(button, text));
-    return el('div', { class: 'command' }, el('code', {}, text), button);
+    return el('div', { class: 'command' }, code(text), button);
   };
   const details = (key, title, ...children) => {
     const node = el('details', {}, el('summary', { 'data-key': `open ${key}` }, title), ...children);
@@ -138,7 +144,7 @@
   };
 
   // Commands that a sentence mentions stand between backticks.
-  const prose = (text, show) => text.split('`').map((part, at) => (at % 2 ? el('code', {}, part) : withNames(part, show)));
+  const prose = (text, show) => text.split('`').map((part, at) => (at % 2 ? code(part) : withNames(part, show)));
   // As in `in_explanation`, names stay whole where the reader may have to restore an exact `server_name`.
   const namesFor = ({ cause }) => (['renamed', 'replaced', 'ghost', 'unlisted'].includes(cause?.kind) ? fullName : undefined);
   const reasons = one => {
@@ -146,12 +152,17 @@
     const says = one.diagnosis.map(d => el('li', {}, serverName('b', d.server), withNames(`: ${d.says} (${d.asked})`)));
     return because.length + says.length > 0 && el('ul', {}, because.map(text => el('li', {}, withNames(text, namesFor(one)))), says);
   };
-  const steps = one => {
+  // An older watcher's status has no `explain`.
+  const explain = one => one.explain || `metawatch explain ${one.check}${one.cause && one.cause.kind !== 'unknown' ? ` ${one.cause.kind}` : ''}`;
+  const UNFOLDED_STEPS = 3;
+  const steps = (one, kind) => {
     const step = (advice, at) => el('li', {}, prose(advice.do, namesFor(one)), advice.command && command(advice.command, `${one.incident} ${at}`));
-    const cause = one.cause && one.cause.kind !== 'unknown' ? ` ${one.cause.kind}` : '';
     const hasRunbook = one.advice.some(advice => advice.command?.startsWith('metawatch explain '));
-    const runbook = hasRunbook ? [] : [{ do: 'read the runbook', command: `metawatch explain ${one.check}${cause}` }];
-    return [...one.advice, ...runbook].map(step);
+    const all = [...one.advice, ...(hasRunbook ? [] : [{ do: 'read the runbook', command: explain(one) }])].map(step);
+    const further = all.splice(UNFOLDED_STEPS);
+    return [el('ol', { class: kind }, all),
+      further.length > 0 && details(`steps ${one.incident}`, plural(further.length, 'more step'), el('ol', { start: UNFOLDED_STEPS + 1 }, further)),
+      el('a', { class: 'entry', href: pageOf(explain(one)) || 'runbook.md', 'data-key': `runbook ${one.incident}` }, 'Open the runbook entry')];
   };
   const about = one => el('div', { class: 'soft small' }, age(one.since, 'open for '), ` · ${one.check}`,
     status.counts.groups > 1 && ` · group ${one.group}`, one.flaps > 0 && ` · fired ${one.flaps + 1} times in a row`,
@@ -159,17 +170,15 @@
   const isCritical = one => one.state === 'firing' && one.severity === 'critical';
   // The title of the page names the worst incident, so its card begins with what to do.
   const worstIncident = (one, parts) => {
-    const [first, ...further] = steps(one);
     const why = [reasons(one), parts.map(part => [serverName('h4', part.name), reasons(part)])];
     return el('article', { class: `card incident ${isCritical(one) ? 'bad' : ''}` },
-      el('h4', {}, 'What to do'), el('ol', { class: 'first' }, first),
-      further.length > 0 && details(`steps ${one.incident}`, plural(further.length, 'more step'), el('ol', { start: 2 }, further)),
+      el('h4', {}, 'What to do'), steps(one, 'first'),
       (why[0] || parts.length > 0) && details(`reasons ${one.incident}`, 'Evidence', why), about(one));
   };
   const otherIncident = one => el('article', { class: `card incident ${isCritical(one) ? 'bad' : ''}` },
     el('div', { class: 'top' }, isCritical(one) ? pill('CRITICAL', 'critical') : pill(one.state === 'firing' ? 'WARNING' : 'SUSPECTED', 'warning'),
       el('h3', {}, withNames(one.summary))),
-    details(`steps ${one.incident}`, 'What to do', el('ol', {}, steps(one))),
+    steps(one),
     reasons(one) && details(`reasons ${one.incident}`, 'Evidence', reasons(one)), about(one));
   const incidents = () => {
     const [worst, ...rest] = status.incidents;

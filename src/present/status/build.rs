@@ -290,6 +290,7 @@ fn incident(alert: &Alert, assessment: &Assessment<'_>, connection_flags: &str) 
         evidence: view.map(|peer| event::evidence(peer, finding)),
         diagnosis: alert.diagnosis.clone(),
         advice: advice.into_iter().map(|advice| advice.with_login(connection_flags)).collect(),
+        explain: event::explain_command(check, finding.and_then(check::Finding::topic).as_deref()),
         flaps: alert.flaps,
     }
 }
@@ -322,7 +323,9 @@ fn with_missed(
 fn missed_incident(missed: &MissedAlert<'_>, connection_flags: &str) -> IncidentStatus {
     let OpenAlert { check, group, peer, name, state, severity, since, incident, seq, explanation } =
         missed.alert.clone();
+    let cause = explanation.cause.as_ref().map(|cause| cause.kind.to_string());
     IncidentStatus {
+        explain: event::explain_command(&check, cause.as_deref()),
         incident: ActiveAlert {
             check,
             group,

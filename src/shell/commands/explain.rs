@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::printable;
-use crate::present::runbook::{RunbookEntry, entries};
+use crate::present::runbook::{self, RunbookEntry, entries};
 use crate::shell::terminal::report::Out;
 
 pub(super) const HELP: &str = "\
@@ -45,9 +45,7 @@ fn list() -> String {
 }
 
 fn find(code: &str) -> Result<RunbookEntry, Failure> {
-    let is_wanted = |name: &str| name.eq_ignore_ascii_case(code);
-    let by_alias = || entries().find(|entry| entry.aliases().any(is_wanted));
-    entries().find(|entry| is_wanted(entry.code)).or_else(by_alias).ok_or_else(|| {
+    runbook::find(code).ok_or_else(|| {
         let cause = code.to_lowercase();
         let hint = match entries().find(|entry| entry.causes().any(|own| own == cause)) {
             Some(entry) => format!("that is a cause, so try `metawatch explain {} {cause}`", entry.code),

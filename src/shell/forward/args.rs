@@ -67,6 +67,10 @@ pub(crate) struct ForwardArgs {
     /// env://NAME and file://PATH keep the URL secret
     #[arg(long, env = "METAWATCH_PING_URL", value_name = "URL", hide_short_help = true)]
     pub(super) ping_url: Option<Secret>,
+    /// Link each alert to its runbook entry under this URL, which is a watcher's status page or a hosted copy of the
+    /// manual's directory; `none` omits the links [default: this release's manual, if the build names a repository]
+    #[arg(long, env = "METAWATCH_RUNBOOK_URL", value_name = "BASE|none", hide_short_help = true)]
+    pub(super) runbook_url: Option<Secret>,
 }
 
 impl ForwardArgs {
@@ -81,6 +85,7 @@ impl ForwardArgs {
         Self {
             pagerduty_url: self.pagerduty_url.filter(is_set),
             ping_url: self.ping_url.filter(is_set),
+            runbook_url: self.runbook_url.filter(is_set),
             ..self
         }
     }

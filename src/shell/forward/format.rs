@@ -47,7 +47,7 @@ impl BodyFormat {
     /// `is_over` means that the incident has since resolved or fired again.
     pub(super) fn body(&self, post: &Post, is_over: bool) -> Option<String> {
         let Some(document) = &post.document else { return Some(post.body.to_string()) };
-        let message = || Message::new(document, is_over);
+        let message = || Message::new(document, is_over).with_link(post.runbook_url.as_ref());
         match self {
             Self::Alertmanager | Self::Webhook(None) => Some(post.body.to_string()),
             Self::Slack => Some(message().for_slack()),

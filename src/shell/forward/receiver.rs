@@ -356,7 +356,7 @@ mod tests {
             &tls,
             &env,
         );
-        let post = Post { receiver: 0, key: None, body: "{}".into(), document: None };
+        let post = Post { receiver: 0, key: None, body: "{}".into(), document: None, runbook_url: None };
         receiver.expect("a receiver").post(&post, false, Stamp::new(0, 0)).await.answer
     }
 

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_body_util::{Either, Full};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
-use hyper::{Method, Request, Response, StatusCode, Version};
+use hyper::{Method, Request, Response, StatusCode, Uri, Version};
 use sha2::{Digest, Sha256};
 use tokio::sync::{Semaphore, watch};
 
@@ -17,6 +17,7 @@ use super::body::{self, ResponseBody, StatusSnapshot};
 use crate::base::stamp::Stamp;
 use crate::present::page;
 use crate::present::report::exposition::Format;
+use crate::present::runbook;
 use crate::present::status::access;
 use crate::present::status::vitals::{self, Vitals};
 use crate::shell::clock::Clock;
@@ -27,22 +28,26 @@ const PATH_MAX: usize = 1_024;
 const STREAMS_MAX: usize = 128;
 
 const TEXT: &str = "text/plain; charset=utf-8";
+const HTML: &str = "text/html; charset=utf-8";
 
 struct Route {
     path: &'static str,
-    response: fn(&Site, &HeaderMap) -> Response<ResponseBody>,
-    /// Whether the route is for scrapers and probes, which may connect from any host and use any `Host` header,
-    /// such as the name of a service or pod. Its response must not name a stream, a consumer or an account.
+    response: fn(&Site, &HeaderMap, &Uri) -> Response<ResponseBody>,
+    /// Whether any host may read the route, as scrapers, probes and the phone of whoever is paged must. Except for
+    /// browsers, they may use any `Host` header, such as the name of a service or pod. The response must not name a
+    /// stream, a consumer or an account.
     is_public: bool,
 }
 
-const ROUTES: [Route; 6] = [
+const ROUTES: [Route; 8] = [
     Route { path: "/", response: Site::page, is_public: false },
     Route { path: "/status.json", response: Site::document, is_public: false },
     Route { path: "/events", response: Site::events, is_public: false },
     Route { path: "/metrics", response: Site::metrics, is_public: true },
     Route { path: "/healthz", response: Site::health, is_public: true },
     Route { path: "/readyz", response: Site::readiness, is_public: true },
+    Route { path: "/runbook.md", response: Site::runbook, is_public: true },
+    Route { path: "/procedures.md", response: Site::runbook, is_public: true },
 ];
 
 /// The state that all request handlers share.
@@ -126,9 +131,9 @@ impl Site {
             return plain(StatusCode::NOT_FOUND, format!("not found. Available paths: {paths}\n"));
         };
         match *request.method() {
-            Method::GET => (route.response)(self, request.headers()),
+            Method::GET => (route.response)(self, request.headers(), uri),
             Method::HEAD => {
-                let mut response = (route.response)(self, request.headers());
+                let mut response = (route.response)(self, request.headers(), uri);
                 if matches!(response.body(), Either::Right(_)) {
                     *response.body_mut() = Either::Left(Full::default());
                 }
@@ -142,19 +147,29 @@ impl Site {
         }
     }
 
-    fn page(&self, _: &HeaderMap) -> Response<ResponseBody> {
+    fn page(&self, _: &HeaderMap, _: &Uri) -> Response<ResponseBody> {
         let snapshot = Arc::clone(&self.snapshots.borrow());
         let now_ns = self.clock.now().wall_ns();
         let page = snapshot.document.page(now_ns);
-        full_response(StatusCode::OK, "text/html; charset=utf-8", page)
+        full_response(StatusCode::OK, HTML, page)
     }
 
-    fn document(&self, _: &HeaderMap) -> Response<ResponseBody> {
+    fn runbook(&self, _: &HeaderMap, uri: &Uri) -> Response<ResponseBody> {
+        let mut query = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+        let topic = query.find(|(name, _)| name == "topic");
+        match topic.map(|(_, topic)| runbook::html::topic_page(&topic)) {
+            Some(Some(page)) => full_response(StatusCode::OK, HTML, page),
+            Some(None) => full_response(StatusCode::NOT_FOUND, HTML, runbook::html::index_page(true)),
+            None => full_response(StatusCode::OK, HTML, runbook::html::index_page(false)),
+        }
+    }
+
+    fn document(&self, _: &HeaderMap, _: &Uri) -> Response<ResponseBody> {
         let document = self.snapshots.borrow().json();
         full_response(StatusCode::OK, "application/json", document)
     }
 
-    fn metrics(&self, headers: &HeaderMap) -> Response<ResponseBody> {
+    fn metrics(&self, headers: &HeaderMap, _: &Uri) -> Response<ResponseBody> {
         let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|accept| accept.to_str().ok());
         let format = Format::accepted(&accepted.collect::<Vec<_>>().join(","));
         let ready = self.check_vitals(vitals::readiness).is_ok();
@@ -162,11 +177,11 @@ impl Site {
         full_response(StatusCode::OK, format.content_type(), snapshot.metrics(format, ready))
     }
 
-    fn health(&self, _: &HeaderMap) -> Response<ResponseBody> {
+    fn health(&self, _: &HeaderMap, _: &Uri) -> Response<ResponseBody> {
         probe_response(self.check_vitals(vitals::health))
     }
 
-    fn readiness(&self, _: &HeaderMap) -> Response<ResponseBody> {
+    fn readiness(&self, _: &HeaderMap, _: &Uri) -> Response<ResponseBody> {
         let rejection = self.snapshots.borrow().document.rejection;
         let reason = |why| rejection.map_or(why, |rejection| rejection.headline("metawatch"));
         probe_response(self.check_vitals(vitals::readiness).map_err(reason))
@@ -179,7 +194,7 @@ impl Site {
         check(last.as_ref().map(|(_, vitals)| vitals), age)
     }
 
-    fn events(&self, _: &HeaderMap) -> Response<ResponseBody> {
+    fn events(&self, _: &HeaderMap, _: &Uri) -> Response<ResponseBody> {
         let Ok(permit) = Arc::clone(&self.streams).try_acquire_owned() else {
             let mut response = plain(StatusCode::SERVICE_UNAVAILABLE, "too many status pages are open\n");
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("5"));

@@ -19,8 +19,16 @@ fn all(list: &Value, most: usize, is_valid: impl Fn(&Value) -> bool) -> bool {
 
 fn slack(body: &Value) -> bool {
     let is_plain = |text: &Value| text["type"] == "plain_text" && is_text(&text["text"], 3_000);
-    is_text(&body["text"], 4_000)
-        && all(&body["blocks"], 50, |block| block["type"] == "section" && is_plain(&block["text"]))
+    // Our own link is the only markup.
+    let link = regex::Regex::new(r"^<https://[\w./?=#-]+\|[\w ]+>$").unwrap();
+    let is_link = |text: &Value| {
+        text["type"] == "mrkdwn"
+            && is_text(&text["text"], 3_000)
+            && link.is_match(text["text"].as_str().unwrap())
+    };
+    let is_section =
+        |block: &Value| block["type"] == "section" && (is_plain(&block["text"]) || is_link(&block["text"]));
+    is_text(&body["text"], 4_000) && all(&body["blocks"], 50, is_section)
 }
 
 fn pagerduty(body: &Value) -> bool {
@@ -80,6 +88,10 @@ async fn vendor_payloads_valid_and_escaped() {
         ["--webhook", &teams.1, "--webhook-template", &templates[1]],
     ]
     .concat();
+    // The longest URL that is allowed, which must still fit into Discord's limit.
+    let base = format!("{:a<255}", "https://docs.example.org/");
+    let flags = [&flags[..], &["--runbook-url", &base]].concat();
+    let link = format!("{base}/runbook.md?topic=META_001");
     let forwarder = Forwarder::start(&cluster, &flags);
     forwarder.wait_for_log("forwarding to pagerduty").await;
     let only_critical =
@@ -100,6 +112,7 @@ async fn vendor_payloads_valid_and_escaped() {
     }
     for (chat, _) in [&slack, &discord, &teams] {
         let sent: Vec<String> = chat.sent(4).await.iter().map(|(_, body)| body.to_string()).collect();
+        assert!(sent.iter().map(|body| body.contains(&link)).eq([true, true, true, false]), "{sent:#?}");
         assert!(sent[0].contains("WARNING: s1") && sent[3].contains("RESOLVED: s1"), "{sent:#?}");
         assert!(
             ["CRITICAL: s1", "936", "start s1 again"].iter().all(|words| sent[1].contains(words)),
@@ -107,7 +120,10 @@ async fn vendor_payloads_valid_and_escaped() {
             sent[1]
         );
     }
-    let odd = slack.0.sent(4).await[2].1.to_string();
+    let mut odd = slack.0.sent(4).await.remove(2).1;
+    let own = odd["blocks"].as_array_mut().unwrap().pop().unwrap();
+    assert!(own["text"]["text"].as_str().unwrap().starts_with(&format!("<{link}")), "{own}");
+    let odd = odd.to_string();
     assert!(odd.contains("&lt;!channel&gt;") && !odd.contains('<'), "{odd}");
     let odd = &discord.0.sent(4).await[2].1;
     assert!(odd["allowed_mentions"] == json!({"parse": []}) && odd.to_string().matches('`').count() == 6);
@@ -120,6 +136,7 @@ async fn vendor_payloads_valid_and_escaped() {
             && page["dedup_key"] == pages[0].1["dedup_key"])
     );
     assert!(pages[0].1["payload"]["custom_details"]["impact"].to_string().contains("936"));
+    assert!(pages[0].1["links"][0]["href"].as_str().unwrap().starts_with(&link));
     assert!(!forwarder.stop().await.contains(KEY) && !std::fs::read_to_string(&state).unwrap().contains(KEY));
     assert_eq!(run_forward_test(&flags, &[]).await, Ok(()));
 }
@@ -137,6 +154,7 @@ async fn errors_do_not_leak_secrets() {
         (["--slack", &url, "--slack", &format!("{url}99/{SECRET}")], "invalid port number (URL 2)"),
         (["--slack", &url, "--slack", &format!("{hook} x")], "is whitespace"),
         (["--webhook", &url, "--webhook-template", file.path().to_str().unwrap()], "line 2: syntax error"),
+        (["--slack", &url, "--runbook-url", &format!("https://me:{SECRET}@example.org")], "has credentials"),
         (["--slack", &url, "--webhook-template", "none"], "1 --webhook-template for 0 --webhook"),
     ] {
         let printed = run_forward_test(&flags, &[]).await.unwrap_err();

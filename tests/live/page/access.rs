@@ -18,7 +18,7 @@ use crate::support::raw_http::read_to_end;
 use crate::support::skipped;
 
 const PRIVATE: [&str; 3] = ["/", "/status.json", "/events"];
-const PUBLIC: [&str; 3] = ["/metrics", "/healthz", "/readyz"];
+const PUBLIC: [&str; 5] = ["/metrics", "/healthz", "/readyz", "/runbook.md", "/procedures.md"];
 
 /// Sends a request from this source address, with headers that claim to come from localhost. Returns an empty
 /// response if nothing listens yet.
@@ -83,7 +83,7 @@ async fn other_hosts_need_listen_host() {
             assert_eq!(status(this_host, local, path).await, "200", "{path} {variables:?}");
         }
         // The watcher isn't ready, because there is no server.
-        for (path, expected) in PUBLIC.into_iter().zip(["200", "200", "503"]) {
+        for (path, expected) in PUBLIC.into_iter().zip(["200", "200", "503", "200", "200"]) {
             assert_eq!(status("192.0.2.2", address, path).await, expected, "{path} {variables:?}");
         }
         watcher.kill().await.unwrap();
