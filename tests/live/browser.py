@@ -82,9 +82,17 @@ class Browser:
             raise RuntimeError(json.dumps(told["exceptionDetails"]))
         return told["result"].get("value")
 
+    def tell_unless_navigating(self, expression):
+        # A click on a link can replace the page while the expression is on its way.
+        try:
+            return self.tell(expression)
+        except RuntimeError as error:
+            if "Inspected target navigated" not in str(error):
+                raise
+
     def wait(self, expression, seconds):
         deadline = time.monotonic() + seconds
-        while not (value := self.tell(expression)):
+        while not (value := self.tell_unless_navigating(expression)):
             if time.monotonic() > deadline:
                 raise TimeoutError(f"not true: {expression}\n{self.tell('document.body.innerText')}")
             time.sleep(0.1)

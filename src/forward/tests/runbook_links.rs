@@ -57,9 +57,11 @@ fn own_alerts_have_links() {
     harness.post(|_| OK);
     assert_eq!(link(&harness), format!("{BASE}/runbook.md?topic=METAWATCH_000#alerts-about-metawatch"));
     let mut harness = linking(BASE);
-    harness.forward.handle_timeout(at(MINUTE));
-    harness.now = MINUTE;
-    harness.post(|_| OK);
+    harness.run(10, &[], |_| OK);
+    while harness.now < 40 {
+        harness.now += 1;
+        harness.post(|_| OK);
+    }
     assert_eq!(
         link(&harness),
         format!("{BASE}/runbook.md?topic=MetawatchQuiet#metawatchquiet-nobody-is-watching")

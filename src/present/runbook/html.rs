@@ -144,7 +144,7 @@ mod tests {
     /// A browser would silently drop text that it takes for a tag, such as `<name>`.
     #[test]
     fn pages_have_every_word_that_explain_prints() {
-        let tag = Regex::new(r"</?(a|code|pre|p|[ou]l|li|strong|h[12]|hr)\b[^>]*>").unwrap();
+        let tag = Regex::new(r"</?(a|code|pre|p|[ou]l|li|em|strong|h[12]|hr)\b[^>]*>").unwrap();
         let command =
             Regex::new(r"\(`metawatch\s+explain\s[^)]*\)|in\s+the\s+manual|To see what to do.*").unwrap();
         for topic in topics() {
