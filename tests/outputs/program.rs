@@ -20,6 +20,8 @@ const START: &str = "\0";
 pub(super) fn run(arguments: &[&str], input: &str) -> CommandOutput {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "--nocapture", "outputs::program::child_runs_the_program"]).env_clear();
+    // With more threads, the harness would print a notice into the output of a child that takes over a minute.
+    command.arg("--test-threads=1");
     command.env("XDG_CONFIG_HOME", "/nowhere").env(ARGUMENTS, serde_json::to_string(arguments).unwrap());
     let output = finish(command, input);
     let (_, out) = output.out.split_once(START).unwrap_or_else(|| panic!("no program ran: {output:?}"));
