@@ -114,7 +114,7 @@ impl MembershipEvidence<'_> {
         let lacks: BTreeSet<PeerId> = group.members.difference(&listed).copied().collect();
         let is_smaller = group.has_list && !lacks.is_empty();
         let is_agreed = !is_smaller || self.is_agreed(group, &listed, &lacks, meta);
-        group.online_before_gap = None;
+        let before_gap = group.online_before_gap.take();
         if !is_agreed {
             let streak = group.unagreed_removal.as_ref().map(|held| held.streak);
             let streak = Streak::again(streak, self.epoch);
@@ -126,15 +126,21 @@ impl MembershipEvidence<'_> {
         }
         if is_smaller {
             let from = group.size.unwrap_or(group.members.len() as u64);
+            let server = |peer| self.history.server(&ServerKey { peer, domain: group.domain.clone() });
             let removed = |id: &PeerId| {
-                let server = self.history.server(&ServerKey { peer: *id, domain: group.domain.clone() });
-                let run = server.map(|it| it.member_run.clone()).unwrap_or_default();
+                let run = server(*id).map(|it| it.member_run.clone()).unwrap_or_default();
                 as_removed(*id, group.peers.get(id), run, from, self.epoch.closed)
             };
             // An open alert can name a running server that was no peer even before this watcher started.
             let is_as_before = !group.knows_all && listed.len() as u64 >= from;
-            let was_peer = |id: &&PeerId| !(is_as_before && self.members.contains_key(id));
-            group.removals.add(lacks.iter().filter(was_peer).map(removed));
+            // Servers with empty stores form a new group, whose leader adds them one by one (seen on 2.12.8).
+            let last_list = group.last_online.as_ref().or(before_gap.as_ref()).map(|(_, at)| *at);
+            let is_new = |id| server(id).and_then(|it| it.runs.new_run()).map(|run| run.at) > last_list;
+            let is_forming = last_list.is_some() && listed.iter().copied().all(is_new);
+            let was_removed = |id: &&PeerId| {
+                !(self.members.contains_key(id) && (is_as_before || (is_forming && is_new(**id))))
+            };
+            group.removals.add(lacks.iter().filter(was_removed).map(removed));
         }
         // After a watcher restart, only peers with open alerts are known, and the others must not count as
         // new.
