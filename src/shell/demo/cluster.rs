@@ -20,6 +20,8 @@ pub(super) const USER: &str = "admin";
 /// any reason.
 pub(super) struct Cluster {
     binary: PathBuf,
+    /// This program. It is looked up once, because that fails after Cargo has built the program again.
+    program: PathBuf,
     /// The client port of each server.
     ports: BTreeMap<&'static str, u16>,
     /// The servers that were started, and that the demo hasn't stopped.
@@ -32,14 +34,22 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Finds or downloads a nats-server, and starts three of them.
     pub(super) fn start() -> io::Result<Self> {
+        let program = std::env::current_exe()?;
         let binary = nats_server(None)?;
         let dir = tempfile::Builder::new().prefix("metawatch-demo-").tempdir()?;
         let reaper = Reaper::start(dir.path())?;
         let ports = NAMES.map(|_| Ok((free_port()?, free_port()?)));
         let ports = ports.into_iter().collect::<io::Result<Vec<(u16, u16)>>>()?;
         let routes: Vec<u16> = ports.iter().map(|(_, route)| *route).collect();
-        let mut cluster =
-            Self { binary, ports: BTreeMap::new(), servers: BTreeMap::new(), watcher: None, reaper, dir };
+        let mut cluster = Self {
+            binary,
+            program,
+            ports: BTreeMap::new(),
+            servers: BTreeMap::new(),
+            watcher: None,
+            reaper,
+            dir,
+        };
         for (name, (port, route)) in NAMES.into_iter().zip(ports) {
             let dir = cluster.dir();
             fs::write(dir.join(format!("{name}.conf")), configuration(dir, name, port, route, &routes))?;
@@ -97,9 +107,9 @@ impl Cluster {
         self.servers.remove(name).map_or(Ok(()), |mut process| process.reap(&mut self.reaper))
     }
 
-    /// Starts `metawatch run` as a child process, using the current executable.
+    /// Starts `metawatch run` as a child process.
     pub(super) fn watch(&mut self) -> io::Result<()> {
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(&self.program);
         command.args(["run", "--interval", "1s", "--state", "none"]);
         self.add_connection_flags(&mut command, &self.urls());
         let log = self.dir.path().join("metawatch.log");
@@ -109,7 +119,7 @@ impl Cluster {
 
     /// Runs a metawatch command and returns its stdout. `through` names the server to connect to.
     pub(super) fn run_command(&self, words: &[&str], through: &str) -> io::Result<String> {
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(&self.program);
         command.args(words).args(["--format", "text", "--quiet"]);
         self.add_connection_flags(&mut command, &self.url(through).unwrap_or_else(|| self.urls()));
         let output = command.output()?;
@@ -140,11 +150,7 @@ impl Cluster {
 
     /// Returns a shell script that sets the variables for connecting to the cluster without flags.
     fn environment(&self) -> String {
-        let exe = std::env::current_exe().ok();
-        let path = exe
-            .as_deref()
-            .and_then(Path::parent)
-            .map(|dir| format!("export PATH='{}':\"$PATH\"\n", dir.display()));
+        let path = self.program.parent().map(|dir| format!("export PATH='{}':\"$PATH\"\n", dir.display()));
         format!(
             "export NATS_URL={} NATS_USER={USER} NATS_PASSWORD={USER}\nexport DEMO='{}'\n{}",
             self.urls(),
