@@ -115,11 +115,11 @@ mod tests {
         }
     }
 
-    /// The rules spell their links out, so they must follow when a heading changes.
+    /// The rules spell their links out, so they must follow when a heading, the repository or the version changes.
     #[test]
     fn prometheus_rules_link_to_their_entries() {
         let rules = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/deploy/metawatch.rules.yml"));
-        let base = RunbookUrl::new("http://localhost:7778");
+        let base = RunbookUrl::of_release().unwrap_or_else(|| RunbookUrl::new("http://localhost:7778"));
         for rule in rules.split("- alert: ").skip(1) {
             let link = match rule.lines().next().unwrap() {
                 "MetawatchIncident" => base.join("runbook.md?topic={{ $labels.check }}#checks"),
