@@ -209,6 +209,11 @@ impl<'a> Assessment<'a> {
         self.missed.iter().filter(|missed| missed.alert.group == group.view.key.as_str())
     }
 
+    /// Returns the status to show for a group, which includes the missed alerts about it.
+    pub(super) fn status_of(&self, group: &GroupAssessment<'_>) -> Status {
+        self.missed_in(group).map(MissedAlert::status).fold(group.status, Ord::max)
+    }
+
     pub(super) fn group(&self, key: &Name) -> Option<&GroupAssessment<'a>> {
         self.groups.get(self.groups.binary_search_by_key(&key, |group| &group.view.key).ok()?)
     }
@@ -303,7 +308,7 @@ impl<'a> Assessment<'a> {
             };
             let urgency =
                 || (!group.assessed_findings().any(fails), group.impact().failures_left.unwrap_or(i64::MAX));
-            (Reverse(group.status), (group.status != Status::Ok).then(urgency))
+            (Reverse(self.status_of(group)), (group.status != Status::Ok).then(urgency))
         });
         ranked
     }
@@ -313,7 +318,7 @@ impl<'a> Assessment<'a> {
         let servers = &self.step.view.servers;
         Counts {
             groups: self.groups.len() as u64,
-            groups_not_ok: sum(|group| (group.status != Status::Ok).into()),
+            groups_not_ok: self.groups.iter().filter(|it| self.status_of(it) != Status::Ok).count() as u64,
             peers: sum(|group| group.view.peers.len() as u64),
             offline: sum(|group| group.count(Verdict::Fault)),
             suspected: sum(|group| group.count(Verdict::Suspect)),

@@ -147,20 +147,20 @@ fn overview(
     style: Style,
     short: &ShortNames,
 ) -> String {
-    let healthy = assessment.groups.iter().filter(|group| group.status == Status::Ok).count();
+    let healthy = assessment.groups.iter().filter(|group| assessment.status_of(group) == Status::Ok).count();
     let (healthy, all) = (thousands(healthy as u64), thousands(assessment.groups.len() as u64));
     let head = style.paint(Tone::Strong, &format!("{healthy} of {all} meta groups are healthy"));
     let heads = ["GROUP", "LEADER", "PEERS", "ONLINE", "CAN LOSE", "REPLIES", "STATUS"];
     let mut rows = vec![heads.map(|head| Line::toned(Tone::Faint, head))];
     for group in groups {
-        let (view, impact) = (group.view, group.impact());
+        let (view, impact, status) = (group.view, group.impact(), assessment.status_of(group));
         let unhealthy = || group.assessed_findings().filter(|assessed| assessed.status != Status::Ok);
         let verdict = unhealthy().map(|assessed| assessed.verdict).max();
         let worst =
             unhealthy().filter(|assessed| Some(assessed.verdict) == verdict).map(|assessed| assessed.finding);
-        let names = join_some(
-            worst.map(|finding| finding.peer.map_or(finding.check.to_owned(), |id| view.label_of(id))),
-        );
+        let own = worst.map(|finding| finding.peer.map_or(finding.check.to_owned(), |id| view.label_of(id)));
+        let missed = assessment.missed_in(group).filter(|missed| missed.status() > group.status);
+        let names = join_some(missed.map(|missed| missed.check.code.to_owned()).chain(own));
         let names = if names.is_empty() { names } else { format!(": {}", short.apply(&names)) };
         let leader =
             shown_or(view.authority.as_ref().map(|leader| short.apply(&leader.name.to_string())), "–");
@@ -171,7 +171,7 @@ fn overview(
             Line::plain(&shown_or(impact.online, "?")),
             Line::plain(&shown_or(impact.failures_left, "?")),
             Line::plain(&view.answering.to_string()),
-            Line::toned(group.status, &format!("{}{names}", group.status.as_str())),
+            Line::toned(status, &format!("{}{names}", status.as_str())),
         ]);
     }
     let hint = "--group NAME shows one group in full, --problems only groups with problems";

@@ -1,7 +1,5 @@
 //! Builds the status of a system from the result of an epoch.
 
-use std::cmp::Reverse;
-
 use super::{
     EpochStatus, GroupStatus, IncidentStatus, Limits, NOTES_MAX, PeerStatus, PublishingStatus, RecentEvents,
     SystemStatus, Totals, WatcherStatus,
@@ -115,12 +113,7 @@ impl SystemStatus {
         let omitted_incidents = own_counts.incidents - own.len() as u64;
         let (incidents, title) = with_missed(own, &assessment.missed, login);
         let groups = groups(assessment, limits);
-        let shown_not_ok = groups.iter().filter(|group| group.status != Status::Ok).count() as u64;
-        let counts = Counts {
-            incidents: incidents.len() as u64 + omitted_incidents,
-            groups_not_ok: own_counts.groups_not_ok.max(shown_not_ok),
-            ..own_counts
-        };
+        let counts = Counts { incidents: incidents.len() as u64 + omitted_incidents, ..own_counts };
         let omitted = [
             ("groups", counts.groups - groups.len() as u64),
             ("incidents", omitted_incidents),
@@ -195,12 +188,9 @@ fn groups(assessment: &Assessment<'_>, limits: Limits) -> Vec<GroupStatus> {
     let shown = assessment.ranked().into_iter().take(limits.groups).map(|group| {
         let status = group_status(group, room, limits.reporters);
         room -= status.peers.len();
-        let worst = assessment.missed_in(group).map(MissedAlert::status).fold(status.status, Ord::max);
-        GroupStatus { status: worst, ..status }
+        GroupStatus { status: assessment.status_of(group), ..status }
     });
-    let mut groups: Vec<_> = shown.collect();
-    groups.sort_by_key(|group| Reverse(group.status));
-    groups
+    shown.collect()
 }
 
 /// Returns the status of a group with at most `room` peers.

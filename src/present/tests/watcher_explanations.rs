@@ -19,6 +19,7 @@ use crate::present::report::selection::ChosenGroups;
 use crate::present::report::{CheckReport, Report, open_alerts, text};
 use crate::present::table::{self, Shown};
 use crate::present::text::style::{Style, folded};
+use crate::publish::event::GROUPS_NAMED_MAX;
 use crate::simulation::player::{BEGIN_NS, Script};
 use crate::support::{pipeline, pipeline_with};
 
@@ -365,4 +366,28 @@ fn unreachable_leader_gives_each_reason_once() {
     );
     let (_, finding) = output.split_once("\nMETA_006").expect(&output);
     assert_eq!(finding.matches("still report s1 as leader").count(), 1, "{output}");
+}
+
+#[test]
+fn overview_of_many_groups_shows_an_alert_that_only_the_watcher_has() {
+    let mut system = System::after(&[]);
+    for site in 1..=GROUPS_NAMED_MAX {
+        let header =
+            format!("group a{site} b{site} c{site} leader a{site} domain site{site} cluster c{site}");
+        assert!(system.script.header(&header));
+    }
+    let each = |clauses: &str| ["s1", "s2", "s3"].map(|name| clauses.replace('#', name)).join("; ");
+    system.play(&[
+        (40, &each("# has streams 3; # has storage 9MB")),
+        (15, &each("# restarted; # has streams 0; # has storage 0")),
+    ]);
+    let command = system.command(true);
+    let (step, own) = (command.last.as_ref().unwrap(), command.pipeline.alert_table());
+    let (heard, rules) = (&command.pipeline.watcher_alerts, &command.pipeline.settings().rules);
+    let assessment = Assessment::of_command(step, own, AssetOverview::NONE, heard, rules);
+    let view = table::render(&assessment, &table::problems(&assessment), Shown::All, Style::new(false), None);
+    let healthy = format!("\n{GROUPS_NAMED_MAX} of {} meta groups are healthy\n", GROUPS_NAMED_MAX + 1);
+    let first_row = view.lines().skip_while(|line| !line.contains("GROUP")).nth(1).unwrap();
+    assert!(view.contains(&healthy), "{view}");
+    assert!(first_row.contains("default") && first_row.ends_with("CRITICAL: META_105"), "{view}");
 }
