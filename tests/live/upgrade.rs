@@ -127,6 +127,8 @@ async fn upgrade_with_lost_streams_pages_once() {
     }
     assert_eq!(changes().await, ["trigger"]);
     add_streams(&cluster).await;
+    // META_105 lasts at least 2 minutes, of which the upgrade has taken one.
+    sleep(Duration::from_secs(60)).await;
     eventually(async || (changes().await.len() > 1, json!("no resolution"))).await;
     sleep(SETTLE).await;
     assert_eq!(changes().await, ["trigger", "resolve"]);

@@ -17,7 +17,7 @@ pub(super) fn for_lost_streams() -> Vec<Advice> {
         ),
         instruct(
             "if all are gone, restore the streams from a backup or create them again. This alert resolves \
-             once half the data is back, or after 10 minutes if any stream exists",
+             after 2 minutes if half the data is back, or after 10 if any stream exists",
         ),
     ]
 }

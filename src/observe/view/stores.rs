@@ -18,6 +18,9 @@ use crate::base::stamp::Stamp;
 
 /// How long a group with a leader may take to create its memory streams again.
 const RECREATED_WITHIN: Duration = Duration::from_secs(10);
+/// How long a loss is reported at least. New messages can refill small streams within a second, and a receiver
+/// may never notify anyone of a page that resolves so soon.
+const REPORTED_MIN: Duration = Duration::from_secs(120);
 
 /// The store usage of one peer, or the sum over several peers.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -55,8 +58,8 @@ pub(crate) struct LostStores {
     /// release's alert.
     pub(crate) bytes: Option<u64>,
     pub(crate) evidence: LossEvidence,
-    /// Whether the loss is resolved: the group has streams again, and either half of the data is back or the
-    /// loss has been reported for long enough.
+    /// Whether the loss is resolved: the group has streams again, and the loss has been reported for long
+    /// enough, which is sooner if half of the data is back.
     pub(crate) is_over: bool,
 }
 
@@ -231,7 +234,8 @@ impl GroupStores {
             // Having streams again does not resolve the loss, because applications recreate them without the
             // messages.
             if let Some(loss) = &mut self.loss {
-                loss.is_over |= loss.is_repaired(stored) || now.since(loss.since) >= CHANGE_SHOWN;
+                let reported_for = if loss.is_repaired(stored) { REPORTED_MIN } else { CHANGE_SHOWN };
+                loss.is_over |= now.since(loss.since) >= reported_for;
             }
             self.empty_since = None;
             return;

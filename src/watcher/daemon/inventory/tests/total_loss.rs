@@ -103,8 +103,8 @@ fn refilled_mirror_does_not_hide_a_total_loss() {
 }
 
 #[test]
-fn total_loss_resolves_once_half_the_data_is_back_or_after_ten_minutes() {
-    for (stored_bytes, seconds) in [(500, 0), (10, 600)] {
+fn total_loss_resolves_after_two_minutes_with_half_the_data_or_after_ten() {
+    for (stored_bytes, seconds) in [(500, 120), (10, 600)] {
         let mut watcher = after_total_loss("2.15.1", &["A"]);
         assert_eq!(pages(&watcher.run(30)), PAGE);
         watcher.cluster.stored_bytes = stored_bytes;
@@ -118,10 +118,12 @@ fn total_loss_resolves_once_half_the_data_is_back_or_after_ten_minutes() {
 fn total_loss_pages_even_if_as_much_data_is_stored_again() {
     let mut watcher = after_total_loss("2.15.1", &ALL);
     watcher.cluster.stored_bytes = 1_000;
-    assert_eq!(pages(&watcher.run(10)), ["firing critical", "resolved critical"]);
+    assert_eq!(pages(&watcher.run(10)), PAGE);
+    watcher.cluster.now = watcher.cluster.now.plus(Duration::from_secs(120));
+    assert_eq!(pages(&watcher.run(10)), ["resolved critical"]);
 }
 
-/// On 2.10.25, the inventory confirms the loss only after the first page has resolved.
+/// On 2.10.25, the inventory confirms the loss 30 seconds after the poll.
 #[test]
 fn total_loss_that_a_poll_shows_pages_once() {
     for version in ["2.10.25", "2.15.1"] {
@@ -130,7 +132,7 @@ fn total_loss_that_a_poll_shows_pages_once() {
         watcher.cluster.assets.insert("A".into(), vec![1, 2, 3]);
         declare(&mut watcher.cluster, "A", EMPTY);
         watcher.cluster.stored_bytes = 1_000;
-        events.extend(watcher.run(60));
+        events.extend(watcher.run(180));
         assert_eq!(pages(&events), ["firing critical", "resolved critical"], "{version}");
     }
 }
