@@ -13,7 +13,11 @@ Without --publish, it changes nothing on the servers. It lists each later messag
 progress in STREAM.progress, so run it again in the same directory to resume.
 
 Messages get new sequences and times, so their max_age and TTL begin again. They keep their headers, except
-Nats-Expected-* and Nats-Batch-*, and get a new Nats-Expected-Last-Sequence, which keeps out duplicates.
+Nats-Expected-*, Nats-Batch-*, Nats-Scheduler and Nats-Schedule-Next. They get new Nats-Expected-* headers, which keep
+out duplicates.
+
+A key is only overwritten if the cluster's value is certainly older. If the sequences don't show that, the timestamps
+must differ by more than 10 seconds, so the servers' clocks must be closer than that. Check the keys that it skips.
 
 It exits with 1 if it refuses or is interrupted.
 """
@@ -22,7 +26,6 @@ import argparse
 import asyncio
 import base64
 import json
-import math
 import os
 import re
 import ssl
@@ -30,7 +33,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import Any, TypeVar
@@ -44,19 +47,23 @@ Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 TIMEOUT = 30
+# How many seconds the clocks of two servers may be apart.
+MAX_SKEW = 10
 BATCH = 256
 BATCH_BYTES = 4_000_000
 NO_MESSAGE = 10037
 WRONG_LAST_SEQUENCE = 10071
 GUARD = "Nats-Expected-Last-Sequence"
+KEY_GUARD = "Nats-Expected-Last-Subject-Sequence"
 # Where `metawatch explain load-copy` puts the copy's consumers.
 SAVED_CONSUMERS = "reader/jetstream/$G/streams/{}/saved-obs"
 SECONDS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "": 1, "m": 60, "h": 3600}
 BUSY = "something else publishes to the stream. Stop it, and run this again to resume"
 
 PUBLISH = "publish"
-NO_ROLLUP = "publish without Nats-Rollup, which would delete newer messages"
+NO_ROLLUP = "publish without Nats-Rollup, which could delete newer messages"
 NEWER = "skip, because the key was written or deleted later"
+DOUBTFUL = "skip, because the cluster's value may be newer. Compare the two"
 ACKNOWLEDGED = "skip, because the copy's consumers have acknowledged it"
 EXPIRED = "skip, because it has passed its max_age or TTL"
 SOURCED = "skip, because it was sourced from another stream"
@@ -78,6 +85,26 @@ class Message:
 
     def header(self, name: str) -> str:
         return next((value for key, value in self.headers or [] if key == name), "")
+
+
+@dataclass
+class Fork:
+    """Where the histories of the copy and the cluster part. Deleted messages can hide the exact sequence."""
+
+    # The last message that both have, or 0.
+    shared: int
+    # The first sequence after that where the cluster's message cannot be one that the copy ever had.
+    diverged: int
+
+    def is_older(self, sequence: int, timestamp: str, message: Message) -> bool:
+        """Returns whether the cluster's message with this sequence and time certainly precedes one of the copy's."""
+        if sequence <= self.shared:
+            # Unless the stream was replaced between two runs, and has used the sequence again.
+            return seconds(timestamp) < seconds(message.time) + MAX_SKEW
+        if self.shared and sequence >= self.diverged:
+            return False
+        # The sequences look the same for a restored backup and for an emptied stream that has new messages.
+        return seconds(timestamp) + MAX_SKEW < seconds(message.time)
 
 
 class RepeatableHeaders(dict[str, str]):
@@ -102,8 +129,10 @@ def parse_headers(block: bytes) -> Headers | None:
 
 
 def headers_to_send(message: Message, verdict: str) -> Headers:
-    dropped = ("Nats-Expected-", "Nats-Batch-", *(["Nats-Rollup"] if verdict == NO_ROLLUP else []))
-    return [(key, value) for key, value in message.headers or [] if not key.startswith(dropped)]
+    # Nats-Schedule-Next purges the subject in Nats-Scheduler, which may hold a newer schedule by now.
+    dropped = ["Nats-Expected-", "Nats-Batch-", "Nats-Scheduler", "Nats-Schedule-Next"]
+    dropped += ["Nats-Rollup"] if verdict == NO_ROLLUP else []
+    return [(key, value) for key, value in message.headers or [] if not key.startswith(tuple(dropped))]
 
 
 def content(message: Message) -> tuple[str, bytes, Headers]:
@@ -152,6 +181,9 @@ class Stream:
         self.config: Json = {}
         self.state: Json = {}
         self.read_count = 0
+        self.clock_offset = 0.0
+        # The sequence of the last message on each subject, as far as the script has read or written it.
+        self.revisions: dict[str, int] = {}
 
     async def ask(self, api: str, **request: object) -> Json:
         try:
@@ -166,6 +198,11 @@ class Stream:
     async def refresh(self) -> None:
         info = await self.ask("STREAM.INFO")
         self.config, self.state = info["config"], info["state"]
+        self.clock_offset = seconds(info["ts"]) - time.monotonic()
+
+    def now(self) -> float:
+        """Returns the time on the stream leader's clock, because this machine's can be wrong."""
+        return time.monotonic() + self.clock_offset
 
     async def get(self, has_data: bool = False, **selector: object) -> Message | None:
         found = (await self.ask("STREAM.MSG.GET", **selector)).get("message")
@@ -277,8 +314,8 @@ def is_acknowledged(message: Message, saved: dict[str, SavedConsumer], consumers
 class Progress:
     """A journal with a line before and after each publish, so that only the last batch can be in doubt."""
 
-    def __init__(self, path: Path) -> None:
-        self.path = path
+    def __init__(self, path: Path, clock: Callable[[], float]) -> None:
+        self.path, self.clock = path, clock
         text = path.read_text() if path.exists() else ""
         # A full disk can cut off the last line.
         complete = text[: text.rfind("\n") + 1]
@@ -289,6 +326,8 @@ class Progress:
         # For each sequence that the script has written in the cluster, the message's sequence in the copy.
         self.stored: dict[int, int] = {}
         self.remember([json.loads(line) for line in complete.splitlines()])
+        # Publishing can remove the messages that show the fork, so a resumed run takes it from the journal.
+        self.fork = next((Fork(*it["fork"]) for it in self.entries.values()), Fork(0, 0))
 
     def remember(self, entries: list[Json]) -> None:
         self.entries |= {it["seq"]: it for it in entries}
@@ -296,9 +335,9 @@ class Progress:
 
     def record(self, *events: tuple[str, Message, int]) -> None:
         """Each event has a slot, which is the sequence that the message got in the cluster, or was meant to get."""
+        common = {"at": int(self.clock()), "fork": astuple(self.fork)}
         entries = [
-            {"event": event, "seq": it.sequence, "time": it.time, "slot": slot, "at": int(time.time())}
-            for event, it, slot in events
+            {"event": event, "seq": it.sequence, "time": it.time, "slot": slot, **common} for event, it, slot in events
         ]
         with self.path.open("a") as file:
             file.write("".join(json.dumps(it) + "\n" for it in entries))
@@ -343,30 +382,33 @@ async def remaining_messages(copy: Stream, stream: Stream, progress: Progress) -
     return [it for it in messages if it.sequence in unsettled or it.sequence not in progress.entries]
 
 
-async def later_messages(copy: Stream, stream: Stream) -> list[Message]:
+async def later_messages(copy: Stream, stream: Stream) -> tuple[list[Message], Fork]:
     """Returns the copy's messages after the last one that has the same sequence and time in the cluster."""
-    state = stream.state
+    state, differing = stream.state, [copy.state["last_seq"] + 1]
 
     async def is_shared(message: Message) -> bool:
         # A drained queue still knows the time of its last message.
         if (message.sequence, message.time) == (state["last_seq"], state["last_ts"]):
             return True
         found = state["first_seq"] <= message.sequence <= state["last_seq"] and await stream.get(seq=message.sequence)
+        if found and found.time != message.time:
+            differing.append(message.sequence)
         return bool(found and found.time == message.time)
 
     if (copy.state["last_seq"], copy.state["last_ts"]) == (state["last_seq"], state["last_ts"]):
-        return []
+        return [], Fork(0, 0)
     later: list[Message] = []
     last, count, first = copy.state["last_seq"], 256, max(copy.state["first_seq"], 1)
     while last >= first:
         messages = await copy.read(max(first, last - count + 1), last)
         shared = [index for index, it in enumerate(await stream.each(messages, is_shared)) if it]
         if shared:
-            print(f"The last message that both have is {messages[shared[-1]].sequence}.")
-            return messages[shared[-1] + 1 :] + later
+            sequence = messages[shared[-1]].sequence
+            print(f"The last message that both have is {sequence}.")
+            return messages[shared[-1] + 1 :] + later, Fork(sequence, min(it for it in differing if it > sequence))
         later, last, count = messages + later, last - count, count * 2
     print("No message is in both, so the whole copy counts as later. Consumers may have processed some of it.")
-    return later
+    return later, Fork(0, 0)
 
 
 def ttl_of(message: Message) -> float:
@@ -382,28 +424,32 @@ async def newest_by_subject(stream: Stream, later: list[Message]) -> dict[str, M
 
 
 def judge(
-    stream: Stream, later: list[Message], newest: dict[str, Message], own: dict[int, int], done: set[int]
+    stream: Stream, later: list[Message], newest: dict[str, Message], progress: Progress, done: set[int]
 ) -> Iterator[tuple[Message, str]]:
-    """Decides what to do with each message. `own` is what earlier runs have stored, and `done` is acknowledged."""
-    revisions, max_age, now = Counter(it.subject for it in later), stream.config.get("max_age", 0) / 1e9, time.time()
+    """Decides what to do with each message. `done` has the sequences that were acknowledged."""
+    revisions, max_age, now = Counter(it.subject for it in later), stream.config.get("max_age", 0) / 1e9, stream.now()
+    state, fork, own = stream.state, progress.fork, progress.stored
+    last = state["last_seq"], state["last_ts"]
     for message in later:
         written, current, rollup = seconds(message.time), newest.get(message.subject), message.header("Nats-Rollup")
-        has_newer = current is not None and seconds(current.time) >= written
+        may_have_newer = current is not None and not fork.is_older(current.sequence, current.time, message)
         # An expired value must still replace the older ones of its key.
         replaces = stream.is_keyed() and (current is not None or revisions[message.subject] > 1)
         is_too_old = 0 < max_age < now - written and message.header("Nats-TTL") != "never"
         if message.header("Nats-Stream-Source") and stream.config.get("sources"):
             yield message, SOURCED
-        elif stream.is_keyed() and current and has_newer and own.get(current.sequence, math.inf) > message.sequence:
+        elif stream.is_keyed() and current and own.get(current.sequence, 0) > message.sequence:
             yield message, NEWER
+        elif stream.is_keyed() and current and current.sequence not in own and may_have_newer:
+            yield message, NEWER if seconds(current.time) > written + MAX_SKEW else DOUBTFUL
         elif is_too_old or (0 < ttl_of(message) < now - written and not replaces):
             yield message, EXPIRED
         elif message.sequence in done:
             yield message, ACKNOWLEDGED
-        elif rollup.lower() == "all" and stream.state["messages"] and seconds(stream.state["last_ts"]) >= written:
+        elif rollup.lower() == "all" and state["messages"] and not fork.is_older(*last, message):
             yield message, NO_ROLLUP
         else:
-            yield message, NO_ROLLUP if rollup and has_newer and not stream.is_keyed() else PUBLISH
+            yield message, NO_ROLLUP if rollup and may_have_newer and not stream.is_keyed() else PUBLISH
 
 
 def stream_obstacles(stream: Stream, consumers: list[Json]) -> Iterator[str]:
@@ -445,8 +491,9 @@ async def discards(stream: Stream, plan: list[tuple[Message, str]], newest: dict
     """Returns the limit at which the stream would delete messages to make room."""
     config, state = stream.config, stream.state
     counts = Counter(message.subject for message, _ in plan)
-    # File storage adds up to 34 bytes to each message, and the guard is a header.
-    size = sum(wire_size(it, [*(it.headers or []), (GUARD, "0" * 10)]) + len(it.subject) + 34 for it, _ in plan)
+    # File storage adds up to 34 bytes to each message, and the guards are headers.
+    guards = [(GUARD, "0" * 10), *([(KEY_GUARD, "0" * 10)] if stream.is_keyed() else [])]
+    size = sum(wire_size(it, [*(it.headers or []), *guards]) + len(it.subject) + 34 for it, _ in plan)
     if config["discard"] == "old" and 0 < config["max_msgs"] < state["messages"] + len(plan):
         return "max_msgs"
     if config["discard"] == "old" and 0 < config["max_bytes"] < state["bytes"] + size:
@@ -462,21 +509,37 @@ async def discards(stream: Stream, plan: list[tuple[Message, str]], newest: dict
     return None
 
 
-def show(name: str, verdicts: list[tuple[Message, str]], plan: list[tuple[Message, str]]) -> None:
-    def describe(message: Message) -> str:
-        return f"{message.sequence} {message.time} {json.dumps(message.subject)} {message.size} bytes"
+def describe(message: Message) -> str:
+    markers = {"DEL": "delete marker", "PURGE": "purge marker"}
+    reason = message.header("Nats-Marker-Reason")
+    kind = markers.get(message.header("KV-Operation"), f"delete marker ({reason})" if reason else f"{message.size} bytes")
+    return f"{message.sequence} {message.time} {json.dumps(message.subject)} {kind}"
 
-    Path(f"{name}.preview").write_text("".join(f"{describe(it)}: {verdict}\n" for it, verdict in verdicts))
-    print(f"{len(verdicts)} later messages, listed in {name}.preview")
+
+def show(name: str, verdicts: list[tuple[Message, str]], plan: list[tuple[Message, str]], is_resumed: bool) -> None:
+    path, listed = Path(f"{name}.preview"), {str(it.sequence) for it, _ in verdicts}
+    # A resumed run doesn't look at the messages that earlier runs have skipped, and this is their only record.
+    earlier = path.read_text().splitlines(keepends=True) if is_resumed and path.exists() else []
+    skipped = [it for it in earlier if ": skip, because" in it and it.split()[0] not in listed]
+    path.write_text("".join([*skipped, *(f"{describe(it)}: {verdict}\n" for it, verdict in verdicts)]))
+    if skipped:
+        print(f"Earlier runs have skipped {len(skipped)} messages, which are still listed in {path}.")
+    print(f"{len(verdicts)} later messages, listed in {path}")
     for verdict, count in Counter(verdict for _, verdict in verdicts).most_common():
         print(f"{count:9} to {verdict}")
     if plan:
         print(f"first: {describe(plan[0][0])}\nlast:  {describe(plan[-1][0])}")
 
 
-def guarded(stream: Stream, message: Message, headers: Headers, last: int) -> Headers | None:
-    """Adds the condition that the message directly follows the sequence `last`, where that is possible."""
+def guarded(stream: Stream, message: Message, headers: Headers, last: int, is_first: bool) -> Headers | None:
+    """Adds the condition that the message directly follows the sequence `last`, where that is possible.
+
+    Another publisher's message can take the place of an earlier one in the batch, and so meet that condition. Unless
+    it is the first, a message for a key therefore gets the second condition that the key hasn't changed.
+    """
     headers = [*headers, (GUARD, str(last))]
+    if stream.is_keyed() and not is_first:
+        headers.append((KEY_GUARD, str(stream.revisions.get(message.subject, 0))))
     # A stream that stores what this one republishes would apply the guard to itself, and reject the message.
     return None if stream.config.get("republish") or wire_size(message, headers) > stream.max_size() else headers
 
@@ -485,7 +548,12 @@ async def send(stream: Stream, progress: Progress, batch: list[tuple[Message, He
     """Publishes these messages after the sequence `last`, and returns their acknowledgements."""
 
     async def request(message: Message, headers: Headers, slot: int) -> Json:
-        headers = guarded(stream, message, headers, slot - 1) or headers
+        with_guards = guarded(stream, message, headers, slot - 1, is_first=slot == last + 1)
+        # Without guards, the next best thing is to look just before replacing a message.
+        may_replace = stream.is_keyed() or "Nats-Rollup" in dict(headers)
+        if may_replace and not with_guards and (await stream.ask("STREAM.INFO"))["state"]["last_seq"] != slot - 1:
+            return {"error": {"err_code": WRONG_LAST_SEQUENCE, "description": "wrong last sequence"}}
+        headers = with_guards or headers
         try:
             sent = RepeatableHeaders(headers) if headers else None
             ack = json.loads((await stream.client.request(message.subject, message.data, TIMEOUT, headers=sent)).data)
@@ -502,6 +570,7 @@ async def send(stream: Stream, progress: Progress, batch: list[tuple[Message, He
     progress.record(
         *(("stored", it, ack["seq"]) if was_stored(ack) else ("rejected", it, slot) for (it, _, slot), ack in outcomes)
     )
+    stream.revisions |= {it.subject: ack["seq"] for (it, _, _), ack in outcomes if was_stored(ack)}
     stored = [(slot, ack["seq"]) for (_, _, slot), ack in outcomes if was_stored(ack)]
     if stored != [(slot, slot) for _, _, slot in slots[: len(stored)]]:
         raise Stop(BUSY)
@@ -545,11 +614,17 @@ async def publish(copy: Stream, stream: Stream, progress: Progress, plan: list[t
     start, position, published, limit = stream.state["last_seq"], 0, 0, BATCH
     while position < len(plan):
         last, size, planned = start + published, 0, list[tuple[Message, Headers]]()
+        subjects = set[str]()
         for message, verdict in plan[position : position + limit]:
             headers, size = headers_to_send(message, verdict), size + message.size
-            if planned and (size > BATCH_BYTES or not guarded(stream, message, headers, last + len(planned))):
+            # Only a batch's first message is safe from other publishers, unless a key's guard covers all it replaces.
+            rollup = dict(headers).get("Nats-Rollup", "").lower()
+            is_exposed = (message.subject in subjects or rollup == "all") if stream.is_keyed() else bool(rollup)
+            is_guarded = not is_exposed and guarded(stream, message, headers, last + len(planned), is_first=False)
+            if planned and (size > BATCH_BYTES or not is_guarded):
                 break
             planned.append((message, headers))
+            subjects.add(message.subject)
         loaded = await copy.each(planned, lambda it: copy.get(has_data=True, seq=it[0].sequence), is_quiet=True)
         batch = [(message, headers) for message, (_, headers) in zip(loaded, planned, strict=True) if message]
         if len(batch) < len(planned):
@@ -570,19 +645,23 @@ async def recover(copy: Stream, stream: Stream, arguments: argparse.Namespace) -
     await copy.refresh()
     await stream.refresh()
     print(f"The copy has {copy.state['messages']} messages, and the cluster has {stream.state['messages']}.")
-    progress = Progress(Path(f"{stream.name}.progress"))
-    later = await (remaining_messages(copy, stream, progress) if progress.entries else later_messages(copy, stream))
+    progress = Progress(Path(f"{stream.name}.progress"), stream.now)
+    if progress.entries:
+        later = await remaining_messages(copy, stream, progress)
+    else:
+        later, progress.fork = await later_messages(copy, stream)
 
     consumers, newest = await stream.consumers(), await newest_by_subject(stream, later)
+    stream.revisions = {subject: it.sequence for subject, it in newest.items()}
     directories = Path(SAVED_CONSUMERS.format(stream.name)).glob("*")
     saved = {it.name: read_consumer(it, copy.state["last_seq"]) for it in directories}
     if later and consumers and not saved and not stream.is_keyed():
         print("No consumers were loaded with the copy, so it doesn't show which messages were acknowledged.")
     done = {it.sequence for it in later if is_acknowledged(it, saved, consumers)}
     skips_done = arguments.skip_acknowledged or stream.config["retention"] != "limits"
-    verdicts = list(judge(stream, later, newest, progress.stored, done if skips_done else set()))
+    verdicts = list(judge(stream, later, newest, progress, done if skips_done else set()))
     plan = [(message, verdict) for message, verdict in verdicts if verdict in (PUBLISH, NO_ROLLUP)]
-    show(stream.name, verdicts, plan)
+    show(stream.name, verdicts, plan, is_resumed=bool(progress.entries))
     if not plan:
         print("There is nothing to publish.")
         return

@@ -5,15 +5,19 @@ The copies are loaded with the commands of `load-copy`. It needs the `nats` CLI,
 
 import asyncio
 import base64
+import os
+import shlex
 import shutil
 import signal
 import sys
 import tempfile
+from collections.abc import Awaitable
 from pathlib import Path
 from typing import Any
 
+import nats
 from application import Application, connect
-from saved_streams import message, publish, reader, script
+from saved_streams import SCRIPT, message, publish, reader, script
 from servers import HOST, Servers, until
 
 SAVED = "saved/jetstream/APP/streams"
@@ -29,6 +33,17 @@ STREAMS: dict[str, dict[str, Any]] = {
     "JOBS": {"subjects": ["jobs"], "retention": "workqueue", **WINDOW},
     "KV_B": {"subjects": ["$KV.B.>"], "max_msgs_per_subject": 5, "allow_rollup_hdrs": True},
 }
+# Longer than the difference between clocks that the script allows for.
+BEYOND_SKEW = 11
+# Runs a script on a machine whose clock is a day ahead.
+TOMORROW = """
+import runpy, sys, time
+now = time.time
+time.time = lambda: now() + 86400
+del sys.argv[0]
+runpy.run_path(sys.argv[0], run_name="__main__")
+"""
+DOUBTFUL = "skip, because the cluster's value may be newer"
 
 
 class Scene:
@@ -101,6 +116,7 @@ async def lose_messages(scene: Scene) -> None:
     await scene.add_consumer("ORDERS")
     await scene.put("orders.shared", b"shared")
     await scene.put("$KV.B.removed", b"shared")
+    await scene.put("$KV.B.untouched", b"shared")
     await scene.restart("cp -a s1 early")
 
     await scene.put("orders.done", b"done")
@@ -188,14 +204,15 @@ async def check_bucket(scene: Scene) -> None:
     await scene.put("$KV.B.written", b"new")
     await scene.put("$KV.B.deleted", b"", {"KV-Operation": "DEL"})
     # The run stops between two revisions of a key, and must not take its own write for a newer one.
-    await scene.edit("KV_B", max_msgs=4, discard="new")
+    await scene.edit("KV_B", max_msgs=5, discard="new")
     await scene.expect("KV_B", "--publish", False, "2 to skip, because the key", "was rejected")
     await scene.edit("KV_B")
     await scene.expect("KV_B", "--publish", True, "Published 3 messages")
-    stored = await scene.after("KV_B", 0)
+    stored = await scene.after("KV_B", 2)
     expected = [("written", b"new"), ("deleted", b""), ("kept", b"1"), ("kept", b"2"), ("kept", b"3"), ("removed", b"")]
     assert [(it["subject"].removeprefix("$KV.B."), it["data"]) for it in stored] == expected, stored
     assert b"KV-Operation: PURGE" in stored[-1]["hdrs"]
+    assert not await message(scene.app, "KV_B", seq=1)
 
 
 async def check_backup(scene: Scene) -> None:
@@ -203,6 +220,237 @@ async def check_backup(scene: Scene) -> None:
     await scene.servers.run("nats backup stream ORDERS backup --no-consumers && rm ORDERS.progress", "app")
     async with reader(scene.servers, "ORDERS", "backup", is_backup=True):
         await scene.expect("ORDERS", "--publish", True, "The copy has 8 messages", "nothing to publish")
+
+
+class Twins:
+    """The cluster and the copy run side by side, so either can get the earlier timestamp, as with skewed clocks."""
+
+    copy: Application
+
+    def __init__(self, scene: Scene) -> None:
+        self.scene = scene
+        self.url = f"nats://app:app@{HOST}:{scene.servers.ports['s2'][0]}"
+
+    async def split(self) -> None:
+        await self.scene.restart("cp -a s1 s2")
+        await self.scene.servers.start("s2", is_standalone=True)
+        await self.scene.servers.insist(f"nats --server {self.url} account info")
+        self.copy = Application(await nats.connect(self.url), (), ())
+
+    async def put(self, subject: str, data: bytes, headers: dict[str, str] | None = None) -> None:
+        await publish(self.copy, subject, data, headers)
+
+    def command(self, name: str) -> str:
+        return script(name, f"--copy {self.url} --publish")
+
+    async def recover(self, name: str) -> None:
+        await self.scene.servers.run(self.command(name), "app")
+
+    async def recover_around(self, name: str, change: Awaitable[object]) -> tuple[bool, str]:
+        """Makes a change between the script's decisions and its first publish, while it reads a saved consumer."""
+        pipe = self.scene.servers.folder / f"reader/jetstream/$G/streams/{name}/saved-obs/pause/meta.inf"
+        pipe.parent.mkdir(parents=True)
+        os.mkfifo(pipe)
+        run = asyncio.create_task(self.scene.servers.attempt(self.command(name), "app"))
+
+        async def has_changed() -> bool:
+            try:
+                descriptor = os.open(pipe, os.O_WRONLY | os.O_NONBLOCK)
+            except OSError:
+                return run.done()
+            await change
+            os.close(descriptor)
+            return True
+
+        await until("the script reads the saved consumer", has_changed)
+        pipe.unlink()
+        return await run
+
+    async def recover_during_write(self, name: str, subject: str) -> None:
+        has_succeeded, output = await self.recover_around(name, self.scene.put(subject, b"new"))
+        assert not has_succeeded and "something else publishes" in output, output
+        await self.recover(name)
+
+    async def expect(self, name: str, *expected: str) -> None:
+        """Compares the cluster's messages, each as the last token of its subject and its payload."""
+        found = [f"{it['subject'].split('.')[-1]}={it['data'].decode()}" for it in await self.scene.after(name, 0)]
+        assert found == list(expected), (name, found)
+
+    def expect_preview(self, name: str, key: str, text: str) -> None:
+        preview = (self.scene.servers.folder / f"{name}.preview").read_text()
+        assert any(f'.{key}" ' in line and text in line for line in preview.splitlines()), preview
+
+
+async def split_streams(scene: Scene) -> Twins:
+    buckets = ("FORKED", "EMPTIED", "RESTORED", "RECREATED", "MARKERS", "BUSY", "ECHOED", "VANISHING", "REPLACED")
+    streams = ("SUB", "ALL", "OLD", "RACE", "AGED", "TIMERS")
+    configs: dict[str, dict[str, Any]] = {it: {"subjects": [f"{it}.>"]} for it in streams}
+    configs |= {f"KV_{it}": {"subjects": [f"$KV.{it}.>"], "max_msgs_per_subject": 1} for it in buckets}
+    configs["KV_ECHOED"]["republish"] = {"src": ">", "dest": "echo.>"}
+    configs["TIMERS"]["allow_msg_schedules"] = True
+    configs["AGED"] |= {"max_age": 3600 * 10**9}
+    for name, config in configs.items():
+        await scene.app.insist(f"STREAM.CREATE.{name}", {"name": name, "allow_rollup_hdrs": True, **config})
+    for subject in ("$KV.RESTORED.lost", "OLD.total", "SUB.lost", "SUB.same", "$KV.FORKED.lost", "$KV.FORKED.same"):
+        await scene.put(subject, b"shared")
+    await scene.put("$KV.VANISHING.second", b"shared")
+    await scene.put("$KV.REPLACED.same", b"shared")
+    twins = Twins(scene)
+    await twins.split()
+    await twins.put("$KV.FORKED.lost", b"copy")
+    await twins.put("SUB.lost", b"copy", {"Nats-Rollup": "sub"})
+    await scene.put("$KV.FORKED.both", b"new")
+    await scene.put("$KV.FORKED.resumed", b"new")
+    await scene.put("$KV.RECREATED.key", b"original")
+    await twins.put("$KV.EMPTIED.late", b"copy")
+    await twins.put("$KV.REPLACED.key", b"copy")
+    await twins.put("AGED.old", b"copy")
+    await asyncio.sleep(BEYOND_SKEW)
+    return twins
+
+
+async def check_common_prefix(twins: Twins) -> None:
+    """The sequences decide, both for a write just after the shared ones and for a clock that is far behind."""
+    await twins.put("$KV.FORKED.both", b"copy")
+    await twins.put("$KV.FORKED.last", b"copy")
+    await twins.recover("KV_FORKED")
+    # A resumed run must decide in the same way, and still list what the first run has skipped.
+    await twins.put("$KV.FORKED.resumed", b"copy")
+    await twins.recover("KV_FORKED")
+    await twins.expect("KV_FORKED", "same=shared", "both=new", "resumed=new", "lost=copy", "last=copy")
+    for key in ("both", "resumed"):
+        twins.expect_preview("KV_FORKED", key, DOUBTFUL)
+
+
+async def check_replaced_between_runs(twins: Twins) -> None:
+    """The journal's shared sequences now belong to new messages."""
+    scene, name = twins.scene, "KV_REPLACED"
+    config: dict[str, Any] = {"name": name, "subjects": ["$KV.REPLACED.>"]}
+    await scene.app.insist(f"STREAM.UPDATE.{name}", config | {"max_msgs": 1, "discard": "new"})
+    await scene.expect(name, f"--copy {twins.url} --publish", False, "was rejected")
+    await scene.app.insist(f"STREAM.DELETE.{name}")
+    await scene.app.insist(f"STREAM.CREATE.{name}", config)
+    await scene.put("$KV.REPLACED.key", b"new")
+    await twins.recover(name)
+    await twins.expect(name, "key=new")
+
+
+async def check_emptied(twins: Twins) -> None:
+    await twins.scene.put("$KV.EMPTIED.late", b"new")
+    await twins.scene.put("$KV.EMPTIED.skewed", b"new")
+    await twins.put("$KV.EMPTIED.skewed", b"copy")
+    await twins.put("$KV.EMPTIED.lost", b"copy")
+    await twins.recover("KV_EMPTIED")
+    await twins.expect("KV_EMPTIED", "late=new", "skewed=new", "lost=copy")
+    twins.expect_preview("KV_EMPTIED", "late", "skip, because the key was written or deleted later")
+    twins.expect_preview("KV_EMPTIED", "skewed", DOUBTFUL)
+
+
+async def check_restored(twins: Twins) -> None:
+    """The copy has overwritten every value of the backup, so no message is in both."""
+    await twins.put("$KV.RESTORED.lost", b"copy")
+    await twins.scene.put("$KV.RESTORED.skewed", b"", {"KV-Operation": "DEL"})
+    await twins.put("$KV.RESTORED.skewed", b"copy")
+    await twins.recover("KV_RESTORED")
+    await twins.expect("KV_RESTORED", "skewed=", "lost=copy")
+    twins.expect_preview("KV_RESTORED", "skewed", DOUBTFUL)
+
+
+async def check_recreated(twins: Twins) -> None:
+    """After `EXISTS` in `meta-log`, the cluster has the original stream, and the copy is the newer one."""
+    await twins.put("$KV.RECREATED.key", b"copy")
+    await twins.recover("KV_RECREATED")
+    await twins.expect("KV_RECREATED", "key=copy")
+
+
+async def check_rollups(twins: Twins) -> None:
+    for name, scope in (("SUB", "sub"), ("ALL", "all")):
+        await twins.scene.put(f"{name}.total", b"new")
+        await twins.put(f"{name}.total", b"copy", {"Nats-Rollup": scope})
+    await twins.put("OLD.total", b"copy", {"Nats-Rollup": "all"})
+    for name in ("SUB", "ALL", "OLD"):
+        await twins.recover(name)
+    await twins.expect("SUB", "same=shared", "total=new", "lost=copy", "total=copy")
+    await twins.expect("ALL", "total=new", "total=copy")
+    await twins.expect("OLD", "total=copy")
+
+
+async def check_schedule(twins: Twins) -> None:
+    """The message that a schedule has produced purges the schedule's subject, which may have been used again."""
+    await twins.put("TIMERS.fired", b"copy", {"Nats-Scheduler": "TIMERS.timer", "Nats-Schedule-Next": "purge"})
+    schedule = {"Nats-Schedule": "@at 2200-01-01T00:00:00Z", "Nats-Schedule-Target": "TIMERS.fired"}
+    await twins.scene.put("TIMERS.timer", b"new", schedule)
+    await twins.recover("TIMERS")
+    await twins.expect("TIMERS", "timer=new", "fired=copy")
+
+
+async def check_expiry(twins: Twins) -> None:
+    """The cluster's clock decides, not that of the machine that runs the script."""
+    await twins.put("AGED.fresh", b"copy")
+    path = shlex.quote(str(SCRIPT))
+    await twins.scene.servers.run(twins.command("AGED").replace(path, f"-c {shlex.quote(TOMORROW)} {path}"), "app")
+    await twins.expect("AGED", "old=copy", "fresh=copy")
+    await twins.scene.app.insist("STREAM.DELETE.AGED")
+    await twins.scene.app.insist("STREAM.CREATE.AGED", {"name": "AGED", "subjects": ["AGED.>"], "max_age": 10**10})
+    (twins.scene.servers.folder / "AGED.progress").unlink()
+    await twins.recover("AGED")
+    twins.expect_preview("AGED", "old", "skip, because it has passed its max_age")
+
+
+async def check_markers(twins: Twins) -> None:
+    markers = {
+        "0 bytes": {},
+        "delete marker": {"KV-Operation": "DEL"},
+        "purge marker": {"KV-Operation": "PURGE", "Nats-Rollup": "sub"},
+        "delete marker (MaxAge)": {"Nats-Marker-Reason": "MaxAge", "Nats-Rollup": "sub"},
+    }
+    for number, headers in enumerate(markers.values()):
+        await twins.put(f"$KV.MARKERS.{number}", b"", headers or None)
+    await twins.recover("KV_MARKERS")
+    for number, text in enumerate(markers):
+        twins.expect_preview("KV_MARKERS", str(number), f'" {text}: publish')
+
+
+async def check_running_publisher(twins: Twins) -> None:
+    """Its write takes the sequence of a batch's first message, which the second message expects to follow."""
+    for name, prefix, headers in (("KV_BUSY", "$KV.BUSY", None), ("RACE", "RACE", {"Nats-Rollup": "sub"})):
+        await twins.put(f"{prefix}.first", b"copy")
+        await twins.put(f"{prefix}.second", b"copy", headers)
+        await twins.recover_during_write(name, f"{prefix}.second")
+    await twins.expect("KV_BUSY", "second=new", "first=copy")
+    await twins.expect("RACE", "second=new", "first=copy", "second=copy")
+
+
+async def check_running_publisher_without_guards(twins: Twins) -> None:
+    await twins.put("$KV.ECHOED.key", b"copy")
+    await twins.put("$KV.ECHOED.lost", b"copy")
+    await twins.recover_during_write("KV_ECHOED", "$KV.ECHOED.key")
+    await twins.expect("KV_ECHOED", "key=new", "lost=copy")
+
+
+async def check_vanishing_value(twins: Twins) -> None:
+    """An old value that expires during the run is not another publisher's write."""
+    await twins.put("$KV.VANISHING.first", b"copy")
+    await twins.put("$KV.VANISHING.second", b"copy")
+    _, output = await twins.recover_around("KV_VANISHING", twins.scene.app.insist("STREAM.PURGE.KV_VANISHING"))
+    assert "Published 2 messages" in output, output
+    await twins.expect("KV_VANISHING", "first=copy", "second=copy")
+
+
+TWIN_CHECKS = (
+    check_common_prefix,
+    check_replaced_between_runs,
+    check_emptied,
+    check_restored,
+    check_recreated,
+    check_rollups,
+    check_schedule,
+    check_expiry,
+    check_markers,
+    check_running_publisher,
+    check_running_publisher_without_guards,
+    check_vanishing_value,
+)
 
 
 async def main(binary: Path) -> None:
@@ -214,6 +462,10 @@ async def main(binary: Path) -> None:
             async with reader(scene.servers, name, f"{SAVED}/{name}"):
                 await check(scene)
         await check_backup(scene)
+        twins = await split_streams(scene)
+        for twin_check in TWIN_CHECKS:
+            await twin_check(twins)
+        await twins.copy.close()
         await scene.app.close()
     finally:
         await scene.servers.close()
