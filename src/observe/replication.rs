@@ -166,6 +166,24 @@ pub(crate) fn recheck_detail(snapshot: &AssetSnapshot) -> Option<ListDetail> {
         .max()
 }
 
+/// Whether messages in flight can explain every doubt about a snapshot, so that the next one may settle them at once.
+pub(crate) fn may_be_in_flight(snapshot: &AssetSnapshot) -> bool {
+    use ReplicaState::{Behind, InSync, Lagging};
+    judge(snapshot, snapshot)
+        .all(|asset| asset.members(|state| ![InSync, Behind, Lagging].contains(&state)).next().is_none())
+}
+
+/// Whether two snapshots show that every replica is in sync, and that none has fewer messages than another.
+pub(crate) fn are_all_in_sync(earlier: &AssetSnapshot, later: &AssetSnapshot) -> bool {
+    let is_in_sync = |asset: JudgedAsset<'_>| {
+        asset
+            .replicas
+            .iter()
+            .all(|(peer, own)| own.state == ReplicaState::InSync && !asset.may_be_short(*peer))
+    };
+    later.failures.is_empty() && judge(earlier, later).all(is_in_sync)
+}
+
 /// Classifies all assets from two snapshots. `earlier` provides the configurations and the voters. `later`
 /// must be at least as detailed as [`recheck_detail`] requires. If no recheck is needed, pass the same
 /// snapshot twice.

@@ -10,13 +10,8 @@ use crate::observe::view::{self, History};
 
 type Edit = fn(&mut FakeCluster);
 
-/// Returns the states of the replicas on s1, s2 and s3, and the availability. `meanwhile` happens between the
-/// snapshots.
-fn judged(
-    name: &str,
-    setup: impl Fn(&mut FakeCluster),
-    meanwhile: Edit,
-) -> (Vec<ReplicaState>, Option<Availability>) {
+/// Returns two snapshots, between which `meanwhile` happens, with the samples that they need.
+fn snapshots(setup: impl Fn(&mut FakeCluster), meanwhile: Edit) -> [AssetSnapshot; 2] {
     let mut cluster = FakeCluster::new(5, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
     setup(&mut cluster);
     let mut history = History::default();
@@ -28,6 +23,16 @@ fn judged(
     while let Some(scope) = sample_wanted(&earlier, &later) {
         later.add_sample(cluster.sample(&scope, &targets));
     }
+    [earlier, later]
+}
+
+/// Returns the states of the replicas on s1, s2 and s3, and the availability.
+fn judged(
+    name: &str,
+    setup: impl Fn(&mut FakeCluster),
+    meanwhile: Edit,
+) -> (Vec<ReplicaState>, Option<Availability>) {
+    let [earlier, later] = snapshots(setup, meanwhile);
     let is_meant = |it: &JudgedAsset<'_>| it.key.consumer.as_deref().unwrap_or("S") == name;
     let asset = judge(&earlier, &later).find(is_meant).unwrap();
     let states = ["s1", "s2", "s3"].iter().filter_map(|name| asset.replicas.get(&PeerId::of_server(name)));
@@ -205,5 +210,27 @@ fn broken_streams_are_degraded_or_unavailable() {
     ];
     for (what, setup, states, availability) in cases {
         assert_eq!(judged("S", setup, |_| {}), (states.to_vec(), Some(availability)), "{what}");
+    }
+}
+
+#[test]
+fn only_healthy_replicas_end_a_recheck_early() {
+    let in_flight: Edit = |cluster| cluster.store(3, "S", [1, 999, 999]);
+    let cases: [(&str, Edit, Edit, [bool; 2]); 7] = [
+        ("the message arrives", in_flight, |cluster| cluster.store(3, "S", [1, 1000, 1000]), [true, true]),
+        ("it doesn't", in_flight, |_| {}, [true, false]),
+        ("it skips the message", in_flight, |cluster| cluster.store(3, "S", [1, 1000, 999]), [true, false]),
+        ("the server falls silent", in_flight, |cluster| cluster.mute.extend([3]), [true, false]),
+        ("a gap", |cluster| cluster.store(3, "S", [1, 1000, 700]), |_| {}, [true, false]),
+        ("a server is down", |cluster| cluster.dead.extend([3]), |_| {}, [false, false]),
+        ("a server is full", |cluster| cluster.full.extend([3]), |_| {}, [false, false]),
+    ];
+    for (name, fault, meanwhile, expected) in cases {
+        let setup = |cluster: &mut FakeCluster| {
+            (1..=3).for_each(|server| cluster.store(server, "S", [1, 1000, 1000]));
+            fault(cluster);
+        };
+        let [earlier, later] = snapshots(setup, meanwhile);
+        assert_eq!([may_be_in_flight(&earlier), are_all_in_sync(&earlier, &later)], expected, "{name}");
     }
 }

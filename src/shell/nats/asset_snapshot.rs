@@ -34,7 +34,7 @@ const CONCURRENCY: usize = 8;
 /// The maximum number of missing streams per server for which [`AssetLister::explain`] requests a health check.
 const HEALTH_MAX: usize = 256;
 /// The pause between two samples of the replicas' message counts, which lets in-flight replication finish.
-const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
 /// An upper estimate of the bytes per stream or consumer in a `JSZ` reply that omits their configurations.
 const ASSET_BYTES: u64 = 1_000;
 /// Compression is requested if the estimated reply size exceeds this multiple of `max_payload`. For

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until};
 
-use super::asset_snapshot::AssetLister;
+use super::asset_snapshot::{AssetLister, SAMPLE_PAUSE};
 use super::config::ConnectConfig;
 use super::connect::{FailoverHandle, Retry, connect};
 use super::health::{self, HealthErrors, Requester};
@@ -72,14 +72,16 @@ impl InventoryRefresher {
 
     async fn refresh(&mut self, mut refresh: InventoryRefresh) -> RefreshResult {
         let snapshot = self.snapshot(&refresh, ListDetail::Configurations).await;
-        let (doubts, vanished, mut snapshot, refresh) = run_blocking(move || {
+        let is_command = self.observing.is_none();
+        let (doubts, may_end_early, vanished, mut snapshot, refresh) = run_blocking(move || {
             refresh.targets.retain(|target| snapshot.servers.contains_key(&target.peer));
             let ahead = ConsumersAhead::are_suspected(&snapshot).then_some(ListDetail::Streams);
             let doubts = replication::recheck_detail(&snapshot).max(ahead);
-            (doubts, refresh.vanished(&snapshot), snapshot, refresh)
+            let may_end_early = is_command && doubts.is_some() && replication::may_be_in_flight(&snapshot);
+            (doubts, may_end_early, refresh.vanished(&snapshot), snapshot, refresh)
         })
         .await;
-        let again = self.clock.instant(self.clock.now().plus(refresh.allowance()));
+        let (listed, allowance) = (self.clock.now(), refresh.allowance());
         if (!refresh.targets.is_empty() || !vanished.is_empty())
             && let Ok(lister) = self.lister().await
         {
@@ -91,12 +93,34 @@ impl InventoryRefresher {
         let Some(detail) = doubts else {
             return run_blocking(move || refresh.finish(&snapshot, &snapshot)).await;
         };
-        sleep_until(again).await;
-        let mut both = [snapshot, self.snapshot(&refresh, detail).await];
-        if let Some(lister) = &mut self.lister {
-            both = lister.compare(both, &refresh.targets).await;
+        // Only blaming a replica needs the whole allowance, so a command doesn't wait if they all turn out healthy.
+        if may_end_early && self.clock.now().since(listed).max(SAMPLE_PAUSE) < allowance {
+            sleep_until(self.clock.instant(listed.plus(SAMPLE_PAUSE))).await;
+            let both = self.recheck(snapshot, &refresh, detail).await;
+            let (are_in_sync, [earlier, later]) =
+                run_blocking(move || (replication::are_all_in_sync(&both[0], &both[1]), both)).await;
+            if are_in_sync {
+                return run_blocking(move || refresh.finish(&earlier, &later)).await;
+            }
+            snapshot = earlier;
         }
-        run_blocking(move || refresh.finish(&both[0], &both[1])).await
+        sleep_until(self.clock.instant(listed.plus(allowance))).await;
+        let [earlier, later] = self.recheck(snapshot, &refresh, detail).await;
+        run_blocking(move || refresh.finish(&earlier, &later)).await
+    }
+
+    /// Returns `earlier` and a new snapshot, with any samples that their comparison needs.
+    async fn recheck(
+        &mut self,
+        earlier: AssetSnapshot,
+        refresh: &InventoryRefresh,
+        detail: ListDetail,
+    ) -> [AssetSnapshot; 2] {
+        let both = [earlier, self.snapshot(refresh, detail).await];
+        match &mut self.lister {
+            Some(lister) => lister.compare(both, &refresh.targets).await,
+            None => both,
+        }
     }
 }
 
