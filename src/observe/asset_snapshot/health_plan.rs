@@ -57,7 +57,7 @@ impl HealthPlan {
     pub(crate) fn new(target: &TargetServer, snapshot: &AssetSnapshot) -> Result<Self, String> {
         let mut plan = Self { method: target.health_method()?, raft_groups: BTreeMap::new() };
         for (key, asset) in &snapshot.assets {
-            let is_member = asset.members().contains(&target.peer);
+            let is_member = asset.replicas.iter().any(|it| it.members().any(|peer| peer == target.peer));
             // Check every account if possible: an R1 stream that failed to load is in no server's `JSZ`
             // reply, so it could be in any account.
             if is_member || plan.method == HealthMethod::Accounts {
