@@ -128,7 +128,7 @@ fn resolved_twice(seen: &[Seen]) -> usize {
 fn sidecar(scene: &Scene, metawatch: &Path, number: usize, record: Option<&Path>) -> io::Result<Sidecar> {
     let record = record.map(|file| file.display().to_string());
     let mut more: Vec<&str> = record.iter().flat_map(|file| ["--record", file.as_str()]).collect();
-    let repeated = tools::flags_for_repeated_faults(metawatch)?;
+    let repeated = tools::flags_for_repeated_faults();
     more.extend(repeated.iter().map(String::as_str));
     let names = scene.cluster.names();
     let urls: Vec<_> =

@@ -347,8 +347,7 @@ async fn measure(fault: Fault, rounds: usize, nats: Option<&Path>) -> io::Result
 }
 
 fn start_watcher(fault: Fault, cluster: &Cluster, servers: &str) -> io::Result<Sidecar> {
-    let (interval, repeated) =
-        (format!("{}s", INTERVAL.as_secs()), tools::flags_for_repeated_faults(&tools::metawatch()?)?);
+    let (interval, repeated) = (format!("{}s", INTERVAL.as_secs()), tools::flags_for_repeated_faults());
     let mut flags = vec!["--interval", &interval];
     flags.extend(repeated.iter().map(String::as_str));
     if fault == Fault::KillSeenByJszAlone {

@@ -20,19 +20,11 @@ pub(crate) fn metawatch() -> io::Result<PathBuf> {
 
 /// Returns the flags that make a watcher report each fault as a separate incident. Without them, it would
 /// treat the benchmark's repeated faults as a crash loop or flapping, and keep one alert open.
-pub(crate) fn flags_for_repeated_faults(program: &Path) -> io::Result<[String; 2]> {
-    let explain = |arguments: &[&str]| -> io::Result<String> {
-        let output = std::process::Command::new(program).arg("explain").args(arguments).output()?;
-        Ok(String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" "))
-    };
-    // `--checks` cannot leave out one check, so list the other default checks.
-    let (topics, mut codes) = (explain(&[])?, Vec::new());
-    for code in topics.split(' ').filter(|word| word.starts_with("META_") || word.starts_with("SERVER_")) {
-        if code != "META_103" && !explain(&[code])?.contains(" is optional") {
-            codes.push(code);
-        }
-    }
-    Ok([format!("--checks={}", codes.join(",")), "--flap-window=0s".to_owned()])
+pub(crate) fn flags_for_repeated_faults() -> [String; 2] {
+    // `--checks` cannot leave out one check, so list the other default checks from the runbook's first table.
+    let rows = include_str!("../../docs/runbook.md").lines().filter_map(|line| line.strip_prefix("| ["));
+    let codes = rows.filter_map(|row| row.split(']').next()).filter(|code| *code != "META_103");
+    [format!("--checks={}", codes.collect::<Vec<_>>().join(",")), "--flap-window=0s".to_owned()]
 }
 
 /// Returns the path of `examples/deploy`, which has the configuration files that are shipped to users.
