@@ -13,7 +13,7 @@ use super::ages::{HistoryTimes, TrackerFields};
 use super::load::NewRun;
 use super::{Answer, GroupView, PeerView};
 use crate::base::name::{Name, PeerId};
-use crate::base::rules::{Rules, SILENCE_MIN};
+use crate::base::rules::{ANNOUNCED_FLAG_MAX, Rules, SILENCE_MIN};
 use crate::base::stamp::{Stamp, millis};
 use crate::observe::epoch::EpochData;
 use stops::Stops;
@@ -99,6 +99,14 @@ fn has_led_since(group: &GroupView, peer: PeerId, leader: Option<PeerId>, since:
     leader == Some(peer) || group.leader_changes.iter().any(|it| it.from.0 == peer && Some(it.at) > since)
 }
 
+/// Whether all the others flag a peer as offline sooner than they could notice a crash. That can be the only sign of
+/// a clean stop, because nats-server 2.15.4 sends no `SHUTDOWN` to its own clients (measured), and a leader can be back
+/// before another one has listed it.
+fn is_flagged_early_by_all(peer: &PeerView, now: Stamp) -> bool {
+    let (flags, lists) = peer.hearsay;
+    flags > 0 && flags == lists && peer.last_heard.is_some_and(|at| now.since(at) <= ANNOUNCED_FLAG_MAX)
+}
+
 impl Restarts {
     pub(crate) fn recent(&self) -> &VecDeque<Crash> {
         &self.recent
@@ -182,6 +190,8 @@ impl Restarts {
             self.track_silence(peer, led, now);
             if peer.symptoms.flag_announced {
                 self.on_flagged_stop(group, peer, now);
+            } else if is_flagged_early_by_all(peer, now) {
+                self.mark_stopped(&peer.server_id);
             }
             // Keep the crash loop open while a supervisor backs off before the next start (Kubernetes: up to
             // 5 minutes).
