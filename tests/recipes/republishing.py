@@ -201,6 +201,7 @@ async def check_queue(scene: Scene) -> None:
 
 
 async def check_bucket(scene: Scene) -> None:
+    await asyncio.sleep(BEYOND_SKEW)
     await scene.put("$KV.B.written", b"new")
     await scene.put("$KV.B.deleted", b"", {"KV-Operation": "DEL"})
     # The run stops between two revisions of a key, and must not take its own write for a newer one.
