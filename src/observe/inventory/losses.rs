@@ -209,7 +209,7 @@ impl StreamSequences {
     }
 
     /// Records a stream's last sequence. Returns the sequences before and after a confirmed message loss. `hosting` is
-    /// called only if there may be one, because it is slow. `has_meta_leader` is whether the stream's servers have one.
+    /// called only if there may be one, because it is slow. `has_meta_leader` is whether any of its servers has one.
     pub(super) fn follow(
         &mut self,
         stream: &JudgedAsset<'_>,
@@ -238,10 +238,10 @@ impl StreamSequences {
         // deletion only once it has a meta leader (measured on 2.12.8). That must not page.
         let may_be_deleted =
             !stream.in_memory && stream.sequence == 0 && hosting() != Hosting::RestartedUnsafely;
-        let is_confirmed = match stream.replicas.len() {
-            1 if may_be_deleted => was_lower && has_meta_leader,
-            1 => true,
-            _ => was_lower,
+        let is_confirmed = if may_be_deleted {
+            was_lower && has_meta_leader
+        } else {
+            was_lower || stream.replicas.len() == 1
         };
         let is_lost = is_settled && is_confirmed;
         self.set(stream.key, if is_lost { now } else { ObservedSequence(earlier, seen_ms, is_settled) });

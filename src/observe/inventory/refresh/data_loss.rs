@@ -105,7 +105,7 @@ impl InventoryBuilder<'_> {
         let has_meta_leader = stream
             .replicas
             .keys()
-            .all(|peer| snapshot.servers.get(peer).is_some_and(|it| it.has_meta_leader));
+            .any(|peer| snapshot.servers.get(peer).is_some_and(|it| it.has_meta_leader));
         let fallen = self.sequences.follow(stream, sequences, has_meta_leader, hosting);
         let delivered = self.ahead.follow(stream, [snapshot, later], consumers_ahead);
         if let Some(numbers) = fallen.max(delivered.map(|delivered| (delivered, stream.sequence))) {

@@ -76,6 +76,27 @@ fn deleted_stream_that_briefly_comes_back_empty_raises_nothing() {
     }
 }
 
+/// After a crash of all servers, the replicas of such a stream can elect a leader before the meta group does.
+#[test]
+fn deleted_replicated_stream_that_comes_back_empty_waits_for_a_meta_leader() {
+    let after = |state: [u64; 3], edit: Edit| {
+        let mut watcher = watching_files("2.12.8", &[("S", &[1, 2, 3]), ("KEPT", &[1, 2, 3])]);
+        watcher.cluster.restarts.extend([1, 2, 3]);
+        watcher.cluster.leaderless = true;
+        (1..=3).for_each(|server| watcher.cluster.store(server, "S", state));
+        let pages =
+            |events: &[Value]| severities_of("META_109", events).iter().any(|it| it == "firing critical");
+        let without_leader = pages(&watcher.run(20));
+        watcher.cluster.leaderless = false;
+        edit(&mut watcher.cluster);
+        (without_leader, pages(&watcher.run(15)))
+    };
+    assert_eq!(after([0, 0, 0], |cluster| drop(cluster.assets.remove("S"))), (false, false));
+    assert_eq!(after([0, 0, 0], |_| {}), (false, true));
+    // A stream that comes back from the meta log has no messages, so any other fall needs no meta leader.
+    assert!(after([1, 500, 500], |_| {}).0);
+}
+
 /// These versions give the emptied stream a new creation time, and publishers may already have passed the old sequence.
 #[test]
 fn stream_that_2_14_4_empties_at_a_restart_pages() {
