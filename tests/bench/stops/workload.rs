@@ -113,8 +113,9 @@ impl Stream {
         config["name"] = json!(name);
         config["storage"] = json!(if in_memory { "memory" } else { "file" });
         let consumers: &[(&str, usize)] = match kind {
-            Kind::Limits => &[("all", 0), ("one", 1)],
-            Kind::Queue | Kind::Interest | Kind::Expiring => &[("all", 0)],
+            // In memory, an R1 consumer would lose its position, so its server would never get an OK.
+            Kind::Limits if !in_memory => &[("all", 0), ("one", 1)],
+            Kind::Limits | Kind::Queue | Kind::Interest | Kind::Expiring => &[("all", 0)],
             Kind::Large | Kind::Archive | Kind::Purged | Kind::Kv | Kind::Mirror | Kind::Source => &[],
         };
         let consumers =
