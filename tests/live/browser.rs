@@ -36,8 +36,8 @@ impl Browser {
             crate::support::skipped("the page, because there is no chromium (install it, or set CHROMIUM)");
             return None;
         };
-        // Unit tests have no CARGO_TARGET_TMPDIR, so find it from the test program in target/PROFILE/deps.
-        let pictures = std::env::current_exe().unwrap().ancestors().nth(3).unwrap().join("tmp/pictures");
+        // Unit tests have no CARGO_TARGET_TMPDIR.
+        let pictures = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("target/tmp/pictures");
         std::fs::create_dir_all(&pictures).unwrap();
         Some(Self {
             helper: Helper::start("../live/browser.py", &[&chromium.to_string_lossy()], &[]),

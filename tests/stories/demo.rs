@@ -107,3 +107,10 @@ fn missing_nats_server_prints_install_hints() {
         assert!(printed.contains(way), "{way} in {printed}");
     }
 }
+
+/// Cargo can change the layout of its directory, which the program recognizes by one of its files.
+#[test]
+fn downloads_go_to_the_target_directory() {
+    let target = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).parent();
+    assert_eq!(crate::cluster::binary::cache_dir().as_deref(), target);
+}

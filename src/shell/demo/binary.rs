@@ -107,11 +107,11 @@ fn on_path(program: &str) -> Option<PathBuf> {
 
 /// Returns cargo's target directory if this program runs from there, and otherwise the user's cache
 /// directory. The temporary directory won't do, because any other user can put a program there.
-fn cache_dir() -> Option<PathBuf> {
+pub(crate) fn cache_dir() -> Option<PathBuf> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let target = || {
         let exe = std::env::current_exe().ok()?;
-        let build = exe.ancestors().find(|dir| dir.join(".fingerprint").is_dir())?;
+        let build = exe.ancestors().find(|dir| dir.join(".cargo-lock").is_file())?;
         build.parent().map(Path::to_path_buf)
     };
     let user = || {
