@@ -20,7 +20,7 @@ jobs:
     # .ci/run installs Debian's packages as root. The tests leave children behind, which --init reaps. They also
     # create namespaces and mount disk images, whose loop devices appear only in the host's /dev.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged
       volumes:
         - /dev:/dev
@@ -30,11 +30,11 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       - uses: actions/cache@v4
         with:
           path: |
@@ -47,7 +47,10 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update -q
           apt-get install -yq --no-install-recommends e2fsprogs python3-venv systemd
-          python3 -m venv /opt/python
+          # Debian's Python is older than .python-version, so it only runs uv, which downloads that version.
+          python3 -m venv /opt/uv
+          /opt/uv/bin/pip install uv
+          /opt/uv/bin/uv venv --seed /opt/python
           echo /opt/python/bin >>"$GITHUB_PATH"
       - name: Fail if a test is skipped for lack of privileges
         run: sed -i '/rights to mount/d; /cannot make network namespaces/d' .ci/skips

@@ -16,7 +16,7 @@ jobs:
     timeout-minutes: 90
     # buildah needs namespaces of its own.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v5

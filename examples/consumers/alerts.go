@@ -1,5 +1,5 @@
 // An example pager for metawatch's critical alerts. It implements the three rules in docs/consumers.md.
-// Copy it to an empty directory, and run:
+// Copy it to an empty directory, and run this with Go 1.27 or later:
 //
 //	go mod init pager && go mod tidy
 //	NATS_URL=nats://host1:4222,nats://host2:4222 NATS_USER=pager NATS_PASSWORD=… go run .

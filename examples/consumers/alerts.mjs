@@ -1,4 +1,5 @@
 // An example pager for metawatch's critical alerts. It implements the three rules in docs/consumers.md.
+// It needs Node.js 26 or later:
 //
 // npm install @nats-io/transport-node
 // NATS_URL=nats://host1:4222,nats://host2:4222 NATS_USER=pager NATS_PASSWORD=… node alerts.mjs

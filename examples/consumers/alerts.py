@@ -1,6 +1,6 @@
 """An example pager for metawatch's critical alerts. It implements the three rules in docs/consumers.md.
 
-It needs Python 3.11 or later:
+It needs Python 3.15 or later:
 
 pip install 'nats-py[nkeys]'
 NATS_URL=nats://host1:4222,nats://host2:4222 NATS_USER=pager NATS_PASSWORD=… python alerts.py

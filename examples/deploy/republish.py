@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Publishes the messages again that are only in a copy of a stream.
 
-Read `metawatch explain late-restore` first, which says when to run it. It needs Python 3.11 or later:
+Read `metawatch explain late-restore` first, which says when to run it. It needs Python 3.15 or later:
 
   pip install 'nats-py[nkeys]==2.17.0'
   NATS_URL=nats://host1:4222 NATS_USER=app NATS_PASSWORD=... python3 republish.py ORDERS
@@ -36,15 +36,13 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import astuple, dataclass
 from datetime import datetime
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import nats
 from nats.aio.client import Client
 
-Json = dict[str, Any]
-Headers = list[tuple[str, str]]
-Item = TypeVar("Item")
-Result = TypeVar("Result")
+type Json = dict[str, Any]
+type Headers = list[tuple[str, str]]
 
 TIMEOUT = 30
 # How many seconds the clocks of two servers may be apart.
@@ -211,7 +209,7 @@ class Stream:
         data, headers = base64.b64decode(found.get("data", "")), parse_headers(base64.b64decode(found.get("hdrs", "")))
         return Message(found["seq"], found["time"], found["subject"], headers, len(data), data if has_data else b"")
 
-    async def each(
+    async def each[Item, Result](
         self, items: Sequence[Item], fetch: Callable[[Item], Awaitable[Result]], is_quiet: bool = False
     ) -> list[Result]:
         results: list[Result] = []

@@ -176,7 +176,7 @@ impl Notification {
             ..SummaryParts::default()
         }
         .line();
-        let listed = Some(incident).filter(|_| incident.state != State::Resolved);
+        let listed = (incident.state != State::Resolved).then_some(incident);
         let summary = listed.and_then(|listed| listed.summary.clone()).unwrap_or(summary);
         let quorum_incident = lost_quorum(incident, heartbeat);
         let change = IncidentChange {

@@ -1,10 +1,11 @@
 //! A template for the body of a webhook.
 
-mod sized_filters;
-
 use std::io::Cursor;
 
-use minijinja::{AutoEscape, Environment, Error, ErrorKind, Output, State, UndefinedBehavior, Value};
+use minijinja::value::{Kwargs, Serde};
+use minijinja::{
+    AutoEscape, Environment, Error, ErrorKind, Output, State, UndefinedBehavior, Value, filters,
+};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
@@ -19,14 +20,17 @@ use crate::present::runbook::RunbookUrl;
 /// The largest template, in bytes. It also limits the length of an expression, which MiniJinja doesn't.
 pub(crate) const BYTES_MAX: usize = 32 << 10;
 /// The stack that compiling a template needs for each of its bytes. MiniJinja recurses for each operator in a chain
-/// such as `a + b + c` or `--a`, which its own recursion limit doesn't cover (2.24).
+/// such as `a + b + c` or `--a`, which its own recursion limit doesn't cover (3.1).
 const STACK_PER_BYTE: usize = 4 << 10;
 /// The stack that compiling a template needs for nested brackets and blocks, which MiniJinja limits.
 const STACK_MIN: usize = 8 << 20;
 /// The largest body, in bytes.
 const BODY_BYTES_MAX: usize = 256 << 10;
-/// How many instructions a template may run for one body.
-const FUEL: u64 = 100_000;
+/// The work that a template may do for one body. An instruction costs one unit, and so do 64 bytes of data. This
+/// catches mistakes, and is not a sandbox, because MiniJinja charges for a serialized value only afterwards (3.1).
+const FUEL: u64 = 200_000;
+/// The largest indent of `tojson`.
+const INDENT_MAX: u128 = 10_000;
 const NAME: &str = "body";
 
 /// A compiled template that has been tested against a sample of every kind of notification.
@@ -68,7 +72,7 @@ impl BodyTemplate {
         let mut environment = Environment::new();
         environment.set_fuel(Some(FUEL));
         environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
-        sized_filters::add_to(&mut environment);
+        environment.add_filter("tojson", tojson);
         if is_json {
             environment.set_auto_escape_callback(|_| AutoEscape::Json);
             environment.set_formatter(write_inside_string);
@@ -99,7 +103,7 @@ impl BodyTemplate {
         let template = self.environment.get_template(NAME).map_err(|error| describe_error(&error))?;
         let mut buffer = vec![0; BODY_BYTES_MAX];
         let mut room = buffer.as_mut_slice();
-        let written = template.render_captured_to(message, &mut room).map(drop);
+        let written = template.render_captured_to(Serde(message), &mut room).map(drop);
         if room.is_empty() {
             return Err(format!("it renders more than {BODY_BYTES_MAX} bytes"));
         }
@@ -117,8 +121,18 @@ impl BodyTemplate {
     }
 }
 
+/// Checks the indent first. MiniJinja writes as many spaces as it asks for, and a failed allocation aborts the process.
+fn tojson(value: &Value, indent: Option<Value>, keywords: Kwargs) -> Result<Value, Error> {
+    let width = indent.clone().or(keywords.peek("indent")?).and_then(|width| u128::try_from(width).ok());
+    if width > Some(INDENT_MAX) {
+        let why = format!("tojson has an indent above the limit of {INDENT_MAX}");
+        return Err(Error::new(ErrorKind::InvalidOperation, why));
+    }
+    filters::tojson(value, indent, keywords)
+}
+
 /// Escapes a value for use inside a JSON string. The output of `tojson` is written unchanged.
-fn write_inside_string(out: &mut Output<'_>, _: &State<'_, '_>, value: &Value) -> Result<(), Error> {
+fn write_inside_string(out: &mut Output<'_>, _: &mut State<'_, '_>, value: &Value) -> Result<(), Error> {
     let text = match value.as_str() {
         Some(text) if value.is_safe() => return Ok(out.write_str(text)?),
         Some(text) => text.to_owned(),
@@ -210,8 +224,9 @@ mod tests {
         assert_eq!(plain.render(&Message::of(r#"{"state":"resolved"}"#)), Ok(None));
     }
 
+    /// A failed allocation would abort the process.
     #[test]
-    fn widths_and_counts_are_limited() {
+    fn huge_values_are_refused() {
         for (expression, small) in [
             (r#""a\nb" | indent(N)"#, "a\n  b"),
             (r#""a\nb" | indent(width=N)"#, "a\n  b"),
@@ -221,13 +236,26 @@ mod tests {
             ("[1, 2, 3] | slice(N)", "[[1, 2], [3]]"),
             (r#""99999%%99999 %-Ns99999" | format("a")"#, "99999%99999 a 99999"),
             (r#""%(a99999).Nf" | format({"a99999": 1.0})"#, "1.00"),
+            ("([0] * N) | list", "[0, 0]"),
         ] {
             let with =
                 |size| BodyTemplate::new(&format!("{{{{ {} }}}}", expression.replace('N', size)), false);
             assert_eq!(with("2").unwrap().render(&Message::of("{}")), Ok(Some(small.to_owned())));
             assert!(with("10000").is_ok(), "{expression}");
-            assert!(with("10001").unwrap_err().contains("limit of 10000"), "{expression}");
+            for size in ["99999999", "999999999999999"] {
+                assert!(with(size).unwrap_err().starts_with("line 1: "), "{expression}");
+            }
         }
+        let doubling = "{% set text = 'ab' %}".to_owned() + &"{% set text = text ~ text %}".repeat(60);
+        assert!(BodyTemplate::new(&doubling, false).unwrap_err().contains("fuel"));
+    }
+
+    #[test]
+    fn fuel_suffices_for_the_largest_body() {
+        let template = BodyTemplate::new("{{ event | tojson }}", true).unwrap();
+        let event = json!({"filler": "a".repeat(BODY_BYTES_MAX - 100)});
+        let body = template.render(&Message::of(&event.to_string())).unwrap().unwrap();
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&body).unwrap(), event);
     }
 
     #[test]

@@ -33,8 +33,10 @@ fn changelog_begins_with_version() {
     assert_eq!(headings.find(|heading| !heading.ends_with(" (unreleased)")), Some(VERSION));
 }
 
+/// Nothing else checks that the oldest supported version can build the crate.
 #[test]
-fn workflows_pin_one_rust_version() {
+fn workflows_pin_the_required_rust_version() {
     let versions = matches(&[".github/workflows"], r"image: rust:([^-\s]+)");
-    assert!(versions.len() == 1 && versions.iter().all(|it| it.split('.').count() == 3), "{versions:?}");
+    let minors: Vec<_> = versions.iter().map(|it| it.rsplit_once('.').map(|(minor, _)| minor)).collect();
+    assert_eq!(minors, [Some(env!("CARGO_PKG_RUST_VERSION"))], "{versions:?}");
 }

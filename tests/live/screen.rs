@@ -13,6 +13,10 @@ use crate::fixtures::{in_time, three};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
+fn emulator(columns: u16, rows: u16) -> vt100::Parser {
+    vt100::Parser::new(rows.try_into().unwrap(), columns.try_into().unwrap(), 0)
+}
+
 /// A terminal in which `view --watch` runs, and its content.
 struct Terminal {
     helper: Helper,
@@ -37,7 +41,7 @@ impl Terminal {
             ("TERM", "xterm-256color"),
         ];
         let helper = Helper::start("../live/terminal.py", &arguments, &variables);
-        Self { helper, screen: vt100::Parser::new(rows, columns, 0), written: Vec::new() }
+        Self { helper, screen: emulator(columns, rows), written: Vec::new() }
     }
 
     /// Returns the text that is currently on the screen.
@@ -68,7 +72,7 @@ impl Terminal {
 
     async fn resize(&mut self, columns: u16, rows: u16) {
         self.text().await;
-        self.screen.screen_mut().set_size(rows, columns);
+        self.screen.screen_mut().set_size(rows.try_into().unwrap(), columns.try_into().unwrap());
         self.helper.send(json!(["size", columns, rows])).await;
     }
 
@@ -101,7 +105,7 @@ impl Terminal {
 /// character, because the cursor stays on the last column. Our emulator moves the cursor on, so its screen
 /// wouldn't show that bug.
 fn erasures_of_the_last_column(written: &[u8], columns: u16, rows: u16) -> usize {
-    let mut screen = vt100::Parser::new(rows, columns, 0);
+    let mut screen = emulator(columns, rows);
     let (mut full_lines, mut erased) = (0, 0);
     for (at, byte) in written.iter().enumerate() {
         screen.process(&[*byte]);

@@ -104,7 +104,7 @@ fn delayed_alert_pages_unless_resolved_within_10s() {
         end.into_iter().for_each(|end| harness.raw(&unreachable_peer_event("a", 2, State::Resolved, end)));
         harness.post(|_| OK);
         let posted = harness.posts.iter().find(|(_, post)| post.key.as_deref() == Some("a.1")).unwrap();
-        assert_eq!(Some(posted.0).filter(|_| harness.over.is_empty()), pages_at);
+        assert_eq!(harness.over.is_empty().then_some(posted.0), pages_at);
     }
 }
 

@@ -140,8 +140,10 @@ fn oversized_template_is_rejected_at_startup() {
     let url = format!("http://{}/", receiver.local_addr().unwrap());
     let arguments = format!("forward --test --state none --webhook {url} --webhook-template");
     for (template, words) in [
-        (r#"{{ "a\nb" | indent(9999999999) }}"#.to_owned(), "line 1: invalid operation: indent has a width"),
-        ("{{ [0] * 9999999999 }}".to_owned(), "more than 262144 bytes"),
+        (r#"{{ "a\nb" | indent(9999999999) }}"#.to_owned(), "line 1: engine ran out of fuel"),
+        ("{{ [0] | tojson(9999999999) }}".to_owned(), "line 1: invalid operation: tojson has an indent"),
+        ("{{ [0] * 9999999999 }}".to_owned(), "line 1: invalid operation: repeated sequence is too large"),
+        ("{{ [0] * 99999999 }}".to_owned(), "more than 262144 bytes"),
         (format!("{{{{ 1{} }}}}", "+1".repeat(100_000)), "more than 32768 bytes"),
         (format!("{{{{ event{} }}}}", ".a".repeat(16_000)), "line 1: undefined value"),
     ] {

@@ -16,7 +16,7 @@ use crate::cluster::LONG;
 /// The client library versions that the example pagers are tested with.
 const PYTHON_CLIENT: &str = "nats-py[nkeys]==2.17.0";
 const GO_CLIENT: &str = "github.com/nats-io/nats.go@v1.56.0";
-const NODE_CLIENT: &str = "@nats-io/transport-node@3.2.0";
+const NODE_CLIENT: &str = "@nats-io/transport-node@3.5.0";
 /// The timeout in seconds for installing a client library. If it expires, that pager is skipped.
 const INSTALL_MAX: &str = "120";
 
