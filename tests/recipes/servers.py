@@ -81,7 +81,7 @@ class Servers:
     """s1 to s3 form the cluster. s4 and s5 can join it."""
 
     def __init__(
-        self, binary: Path, folder: Path, routes: tuple[str, ...], domain: str = "", hub: "Servers | None" = None
+        self, binary: Path, folder: Path, routes: tuple[str, ...], domain: str = "", hub: Servers | None = None
     ) -> None:
         self.binary, self.folder, self.routes, self.domain, self.hub = binary, folder, routes, domain, hub
         self.leaf_port = free_port()

@@ -194,7 +194,7 @@ impl Stream {
 
 async fn publish(app: Application, stream: String, kind: Kind, ack_log: AckLog) {
     let mut requests = JoinSet::new();
-    for number in kind.initial() + 1.. {
+    for number in kind.initial() + 1..=u64::MAX {
         // In a KV bucket, every second message overwrites key 0, and the others create new keys.
         let is_overwritten = kind == Kind::Kv && number % 2 == 0;
         let key = if is_overwritten { 0 } else { number };

@@ -250,7 +250,7 @@ async fn fails_over_from_isolated_server_via_load_balancer() {
     tokio::spawn(async move {
         // During the partition, only every third connection reaches the healthy server. A watcher that found
         // it with a probe and then opened a new connection would get the isolated server again.
-        for turn in 0_u32.. {
+        for turn in 0..=u32::MAX {
             let (mut client, _) = balancer.accept().await.unwrap();
             let address = if *is_partitioned.borrow() && turn % 3 == 0 { &good } else { &bad };
             let mut server = tokio::net::TcpStream::connect(address).await.unwrap();

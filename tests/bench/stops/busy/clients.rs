@@ -97,7 +97,7 @@ async fn keep(app: Application, subject: String, number: u64, ack_log: AckLog) {
 
 async fn publish(app: Application, stream: &'static str, traffic: Traffic, rate: u32, ack_log: AckLog) {
     let (mut ticks, mut requests) = (interval(Duration::from_secs(1) / rate), JoinSet::new());
-    for number in 1_u64.. {
+    for number in 1..=u64::MAX {
         ticks.tick().await;
         while requests.try_join_next().is_some() {}
         let (subject, headers) = message(traffic, number);
@@ -168,7 +168,7 @@ pub(super) async fn churn_streams(app: Application) {
     let api = async |api: String, request: Value| {
         app.request(&format!("$JS.API.{api}"), request.to_string(), TIMEOUT).await
     };
-    for number in 0_u64.. {
+    for number in 0..=u64::MAX {
         let name = format!("BRIEF{number}");
         let replicas = if number % 3 == 2 { 1 } else { 3 };
         api(format!("STREAM.CREATE.{name}"), json!({"name": name, "num_replicas": replicas})).await.ok();
