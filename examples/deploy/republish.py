@@ -641,6 +641,8 @@ async def publish(copy: Stream, stream: Stream, progress: Progress, plan: list[t
 
 async def recover(copy: Stream, stream: Stream, arguments: argparse.Namespace) -> None:
     await copy.refresh()
+    # In the other order, a consumer that receives a new message in between would seem to be ahead of the stream.
+    consumers = await stream.consumers()
     await stream.refresh()
     print(f"The copy has {copy.state['messages']} messages, and the cluster has {stream.state['messages']}.")
     progress = Progress(Path(f"{stream.name}.progress"), stream.now)
@@ -649,7 +651,7 @@ async def recover(copy: Stream, stream: Stream, arguments: argparse.Namespace) -
     else:
         later, progress.fork = await later_messages(copy, stream)
 
-    consumers, newest = await stream.consumers(), await newest_by_subject(stream, later)
+    newest = await newest_by_subject(stream, later)
     stream.revisions = {subject: it.sequence for subject, it in newest.items()}
     directories = Path(SAVED_CONSUMERS.format(stream.name)).glob("*")
     saved = {it.name: read_consumer(it, copy.state["last_seq"]) for it in directories}

@@ -251,6 +251,10 @@ class Twins:
         """Makes a change between the script's decisions and its first publish, while it reads a saved consumer."""
         pipe = self.scene.servers.folder / f"reader/jetstream/$G/streams/{name}/saved-obs/pause/meta.inf"
         pipe.parent.mkdir(parents=True)
+        return await self.recover_paused(name, pipe, change)
+
+    async def recover_paused(self, name: str, pipe: Path, change: Awaitable[object]) -> tuple[bool, str]:
+        """Makes a change while the script reads a file, which it finds empty."""
         os.mkfifo(pipe)
         run = asyncio.create_task(self.scene.servers.attempt(self.command(name), "app"))
 
@@ -260,11 +264,11 @@ class Twins:
             except OSError:
                 return run.done()
             await change
+            pipe.unlink()
             os.close(descriptor)
             return True
 
-        await until("the script reads the saved consumer", has_changed)
-        pipe.unlink()
+        await until(f"the script reads {pipe.name}", has_changed)
         return await run
 
     async def recover_during_write(self, name: str, subject: str) -> None:
@@ -284,7 +288,7 @@ class Twins:
 
 async def split_streams(scene: Scene) -> Twins:
     buckets = ("FORKED", "EMPTIED", "RESTORED", "RECREATED", "MARKERS", "BUSY", "ECHOED", "VANISHING", "REPLACED")
-    streams = ("SUB", "ALL", "OLD", "RACE", "AGED", "TIMERS")
+    streams = ("SUB", "ALL", "OLD", "RACE", "AGED", "TIMERS", "READ", "AHEAD")
     configs: dict[str, dict[str, Any]] = {it: {"subjects": [f"{it}.>"]} for it in streams}
     configs |= {f"KV_{it}": {"subjects": [f"$KV.{it}.>"], "max_msgs_per_subject": 1} for it in buckets}
     configs["KV_ECHOED"]["republish"] = {"src": ">", "dest": "echo.>"}
@@ -438,6 +442,37 @@ async def check_vanishing_value(twins: Twins) -> None:
     await twins.expect("KV_VANISHING", "first=copy", "second=copy")
 
 
+async def check_running_consumer(twins: Twins) -> None:
+    """A consumer that receives a message after the script has read the stream's state is not ahead."""
+    scene = twins.scene
+
+    async def publish_and_receive() -> None:
+        await scene.put("READ.key", b"new")
+        await scene.work("READ", 1)
+
+    await scene.add_consumer("READ")
+    await twins.put("READ.lost", b"copy")
+    _, output = await twins.recover_paused("READ", scene.servers.folder / "READ.progress", publish_and_receive())
+    assert "something else publishes" in output, output
+    await twins.recover("READ")
+    await twins.expect("READ", "key=new", "lost=copy")
+
+
+async def check_consumer_ahead(twins: Twins) -> None:
+    """A consumer that has kept its position in a stream that lost its messages would skip the recovered ones."""
+    scene = twins.scene
+    await scene.add_consumer("AHEAD")
+    await scene.put("AHEAD.lost", b"copy")
+    await scene.work("AHEAD", 1)
+    await twins.put("AHEAD.lost", b"copy")
+    await scene.restart("rm -r s1/jetstream/APP/streams/AHEAD/msgs/*")
+    # 2.12.8 keeps the position, while 2.15.4 resets it when it starts.
+    is_ahead = (await scene.app.insist("CONSUMER.INFO.AHEAD.worker"))["delivered"]["stream_seq"] > 0
+    outcome = "consumer worker is ahead" if is_ahead else "Published 1 messages"
+    await scene.expect("AHEAD", f"--copy {twins.url} --publish", not is_ahead, outcome)
+    assert await scene.last("AHEAD") == (0 if is_ahead else 1)
+
+
 TWIN_CHECKS = (
     check_common_prefix,
     check_replaced_between_runs,
@@ -451,6 +486,8 @@ TWIN_CHECKS = (
     check_running_publisher,
     check_running_publisher_without_guards,
     check_vanishing_value,
+    check_running_consumer,
+    check_consumer_ahead,
 )
 
 
