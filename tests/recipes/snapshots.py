@@ -66,11 +66,15 @@ async def rebuild_the_replica_ahead(operator: Operator) -> None:
         await servers.start("s3")
         await operator.await_catch_up(AFTER_A_LOSS)
     await asyncio.sleep(10)
+    for stream in operator.streams():
+        stream.is_paused = True
     lost = await later_subjects(operator, STREAM, f"saved/{STREAM}")
     await recreate_consumers_ahead(operator)
     if lost.count(f"{STREAM}.other") != ONLY_ON_S3:
         raise Failed(f"the moved directory has only {len(lost)} later messages")
     await publish_again(operator, STREAM, f"saved/{STREAM}")
+    for stream in operator.streams():
+        stream.is_paused = False
     operator.notes.append(f"{len(lost)} messages were only on s3")
 
 
