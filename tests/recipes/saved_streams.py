@@ -13,7 +13,7 @@ import nats
 from application import Application
 from manual import block
 from recipes import Operator
-from servers import HOST, Failed, Servers
+from servers import HOST, Failed, Servers, until
 
 SCRIPT = Path(__file__).resolve().parents[2] / "examples/deploy/republish.py"
 
@@ -24,9 +24,17 @@ async def message(application: Application, stream: str, **selector: object) -> 
 
 
 async def publish(application: Application, subject: str, payload: bytes, headers: dict[str, str] | None = None) -> None:
-    reply = await application.client.request(subject, payload, 10, headers=headers)
-    if "error" in json.loads(reply.data):
-        raise Failed(f"{subject}: {reply.data.decode()}")
+    async def is_stored() -> bool:
+        try:
+            reply = await application.client.request(subject, payload, 10, headers=headers)
+        except nats.errors.NoRespondersError:
+            # A new stream has no responders until its subscription has reached our server.
+            return False
+        if "error" in json.loads(reply.data):
+            raise Failed(f"{subject}: {reply.data.decode()}")
+        return True
+
+    await until(f"a stream stores {subject}", is_stored)
 
 
 @contextlib.asynccontextmanager
