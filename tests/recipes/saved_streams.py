@@ -85,8 +85,11 @@ async def recreate_consumers_ahead(operator: Operator, or_all_of: tuple[str, ...
     servers = operator.servers
     lost = json.loads(await servers.run("metawatch impact --format json 2>/dev/null"))["lost"]
     ahead = {(entry["stream"], entry["consumer"]) for entry in lost if "consumer" in entry}
-    if ahead and "META_109" not in await servers.run("metawatch history"):
+    history = await servers.run("metawatch history")
+    if ahead and "META_109" not in history:
         raise Failed("the history does not show the consumers that are ahead")
+    # `impact` drops a consumer once its stream has grown past it, although it has skipped those messages.
+    ahead |= set(re.findall(r"APP/(\w+)/(\w+): it is skipping new messages", history))
     operator.notes.append(f"consumers ahead: {', '.join(map('/'.join, sorted(ahead))) or 'none'}")
     if operator.application.client.connected_server_version.minor < 14:
         ahead |= {(it.name, name) for it in operator.streams() if it.name in or_all_of for name in it.consumer_configs}
