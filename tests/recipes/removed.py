@@ -183,8 +183,12 @@ async def rejoin(operator: Operator, fault: Step) -> None:
     await recover(operator, "saved/jetstream", acknowledged[-1], deleted)
 
 
-async def rejoin_in_a_pod(operator: Operator) -> None:
-    """Moves the store aside under a partitioned server, which then reaches the others before its pod is deleted."""
+async def rejoin_in_a_pod(operator: Operator, reconnects: bool = False) -> None:
+    """Moves the store aside under a partitioned server.
+
+    If it `reconnects` before its pod is deleted, it gets the acks for the streams that have replaced its own. A work
+    queue then deletes the jobs with the same sequences from the files that it still has open.
+    """
     servers = operator.servers
     async with publishing_on_s3(operator) as acknowledged:
         await remove(operator, partition)
@@ -192,10 +196,13 @@ async def rejoin_in_a_pod(operator: Operator) -> None:
         if not has_moved:
             raise Failed(output)
         last_acknowledged = acknowledged[-1]
-    await repair_network(operator)
-    await asyncio.sleep(60)
+    if reconnects:
+        await repair_network(operator)
+        await asyncio.sleep(60)
     await servers.stop("s3")
     await servers.start("s3")
+    if not reconnects:
+        await repair_network(operator)
     [saved] = servers.store("s3").glob("old-*")
     await recover(operator, str(saved), last_acknowledged, set())
 
@@ -226,5 +233,8 @@ REMOVED_RECIPES = {
     "removed-frozen": Recipe(partial(rejoin, fault=freeze), streams=STREAMS),
     "removed-partitioned": Recipe(partial(rejoin, fault=partition), streams=STREAMS, has_own_network=True),
     "removed-pod": Recipe(rejoin_in_a_pod, streams=STREAMS, has_own_network=True),
+    "removed-pod-reconnected": Recipe(
+        partial(rejoin_in_a_pod, reconnects=True), streams=STREAMS, has_own_network=True, gives_up="QUEUE"
+    ),
     "removed-reconnected": Recipe(reconnect_with_the_old_store, streams=STREAMS[2:], has_own_network=True),
 }
