@@ -81,6 +81,7 @@ spec:
             timeoutSeconds: 3
           resources:
             requests: { cpu: 10m, memory: 32Mi }
+            # Raise this for more than 30,000 streams and consumers. Each 10,000 need about 25 MB.
             limits: { memory: 128Mi }
           securityContext:
             readOnlyRootFilesystem: true
