@@ -60,7 +60,7 @@ spec:
             failureThreshold: 1
           resources:
             requests: { cpu: 100m, memory: 64Mi }
-            limits: { memory: 256Mi }
+            limits: { memory: 512Mi }
           securityContext:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false

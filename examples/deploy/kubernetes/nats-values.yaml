@@ -67,8 +67,8 @@ metawatch:
       failureThreshold: 3
     resources:
       requests: { cpu: 10m, memory: 32Mi }
-      # Raise this for more than 30,000 streams and consumers. Each 10,000 need about 25 MB.
-      limits: { memory: 128Mi }
+      # A watcher needs about 25 MB for every 10,000 streams and consumers.
+      limits: { memory: 512Mi }
     securityContext:
       runAsNonRoot: true
       runAsUser: 65532
