@@ -16,7 +16,7 @@ use crate::cluster::peer_id;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout};
 use crate::figures::{Samples, print_line, progress};
-use crate::stops::busy::clients;
+use crate::stops::clients;
 use crate::support::Random;
 use crate::tools;
 

@@ -13,12 +13,10 @@ mod churn;
 #[expect(unreachable_pub, dead_code, unused_imports, reason = "the tests use the rest of the harness")]
 #[path = "../support/cluster/mod.rs"]
 mod cluster;
-mod disks;
 mod faults;
 #[expect(dead_code, reason = "the fleet benchmark uses the rest")]
 mod figures;
 mod fuzz;
-mod host_faults;
 mod inventory;
 mod memory;
 mod network;
@@ -31,6 +29,7 @@ mod stress;
 #[expect(dead_code, reason = "the benchmarks use only a few of its helpers")]
 #[path = "../support/mod.rs"]
 mod support;
+mod table;
 mod tools;
 
 use std::io::{self, Write};
@@ -51,24 +50,20 @@ commands:
            --fault, and another release's examples/deploy in --against; about 20 minutes
   authentications  counts the authentications at the busiest server in the first minute of an outage, while each is slow;
            needs Alertmanager; takes --fault and --version; about 2 minutes a round
-  disks    from a broken disk or a one-way cut to the pager, for a follower and the leader on four versions; needs root;
-           about 5 minutes
-  host-faults  freezes and breaks disks, takes away file descriptors and delays the leader while an application runs, on
-           nats-server 2.12 and 2.15, and checks that each outage pages and resolves; needs root and Alertmanager; takes
-           --version, --jobs, a directory in --record, and rows in --fault; about 3 minutes a row
+  table    takes a busy system through every operation and fault, and judges each page, cause, resolution and answer
+           of `ok-to-stop` by what an application experienced; needs root, ip, nft, loop devices and Alertmanager; takes
+           --version, --jobs, --pairs, --seed, --replay, a directory in --record, and rows in --fault, as in
+           one-cluster/crash,purge; about 5 minutes a row
   network [N …] cuts hosts, pairs and single directions by dropping packets, among so many hosts [default: 3 5], and
            counts the pages; needs root, ip, nft and Alertmanager; takes --seed, --fault, and a directory for the logs in
            --record; about 40 minutes a round for each size
   network LAYOUT …  fails clusters, gateway links and hosts of a supercluster such as 3+3+3 or 3+2, and checks that the
            first notification names the fault; alternates between nats-server 2.12 and 2.15; needs root, ip and nft;
            takes --seed, --fault, --jobs, --against, and a directory in --record; about 2 minutes a trial
-  topologies  fails peers, sites and links of eight topologies on nats-server 2.12 and 2.15, and checks that a page
+  topologies  fails peers, sites and links of seven topologies on nats-server 2.12 and 2.15, and checks that a page
            names each outage and resolves; needs root, ip and nft; takes --version, --jobs, a directory in --record, and
            rows in --fault, as in leaf-domain/crash-edge,freeze; about 2 minutes a row
-  stops    50 stops behind `ok-to-stop` on each of 2.10, 2.12, 2.14 and 2.15, after random crashes, moves,
-           scaling, removals and damaged stores: what an application loses, how long it waits, and whether `impact` is
-           right; takes --seed, --fault, and a directory for the evidence in --record; about 20 minutes
-  stops --busy  three servers with 43 busy streams and changing limits on each of 2.10, 2.12 and 2.15: how often it says OK in
+  stops    three servers with 43 busy streams and changing limits on each of 2.10, 2.12 and 2.15: how often it says OK in
            15 minutes, false alerts, and what --rounds rolls by lame duck mode and SIGKILL lose; about 25 minutes
   inventory what it costs with 10,000 streams and consumers, and with 100,000 simulated ones; about 4 minutes
   churn    rolling restarts, crashes, elections and new streams for a while, or one hardship under which nobody is
@@ -77,7 +72,7 @@ commands:
 
 options:
   --rounds N     how often each fault is made [default: 5]
-  --fault TEXT   `faults`, `network`, `topologies`, `pages`, `disks` and `stops` make only those whose name holds this
+  --fault TEXT   `faults`, `network`, `topologies`, `pages` and `table` make only those whose name holds this
   --for TIME     how long `churn` lasts [default: 1h]
   --stress NAME  what `churn` does instead: pauses, flaps, load, wan, or disk (as root); NATS_SERVER chooses the server
   --streams N    how many streams exist throughout `churn` [default: 0]
@@ -86,8 +81,10 @@ options:
   --percent N    the size of `stops` and `inventory` [default: 100]
   --version V    their nats-server [default: 2.10.25 and 2.15.4]
   --against PATH another build of metawatch, with which `inventory` and `network LAYOUT` compare this one
-  --jobs N       how many trials `network LAYOUT`, `topologies` and `host-faults` run at once [default: 4]
-  --seed N       other random choices for `churn`, `network` and `stops` [default: 1]
+  --jobs N       how many trials `network LAYOUT`, `topologies` and `table` run at once [default: 4; 10 for `table`]
+  --pairs N      `table` runs N pairs of steps instead, with the seeds from --seed on
+  --replay       `table` judges the records of an earlier run again, without starting anything
+  --seed N       other random choices for `churn`, `network` and `table` [default: 1]
   --nats PATH    the nats CLI to compare with [default: the one on PATH; without one the comparison is left out]
   -h, --help     this text
 
@@ -100,7 +97,6 @@ struct Arguments {
     command: String,
     rounds: usize,
     percent: usize,
-    busy: bool,
     version: Option<String>,
     fault: String,
     churn: churn::Churn,
@@ -109,7 +105,9 @@ struct Arguments {
     /// The cluster sizes that the `network` benchmark tests, with one server per host.
     hosts: Vec<usize>,
     layouts: Vec<network::supercluster::Layout>,
-    jobs: usize,
+    jobs: Option<usize>,
+    pairs: Option<usize>,
+    replay: bool,
 }
 
 fn main() -> io::Result<()> {
@@ -126,6 +124,7 @@ fn main() -> io::Result<()> {
     runtime.block_on(async {
         tokio::select! {
             done = measure(&arguments) => done,
+            done = network::hosts::abandoned() => done,
             done = tools::stop_signal() => done.and(Err(io::Error::other("stopped; every server is ended"))),
         }
     })
@@ -136,7 +135,6 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
         command: String::new(),
         rounds: 5,
         percent: 100,
-        busy: false,
         version: None,
         fault: String::new(),
         churn: churn::Churn {
@@ -151,7 +149,9 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
         against: None,
         hosts: Vec::new(),
         layouts: Vec::new(),
-        jobs: 4,
+        jobs: None,
+        pairs: None,
+        replay: false,
     };
     let mut words = words.into_iter();
     while let Some(word) = words.next() {
@@ -159,8 +159,9 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
         match word.as_str() {
             "--rounds" => arguments.rounds = count(&word, &value()?)?,
             "--percent" => arguments.percent = count(&word, &value()?)?,
-            "--jobs" => arguments.jobs = count(&word, &value()?)?,
-            "--busy" => arguments.busy = true,
+            "--jobs" => arguments.jobs = Some(count(&word, &value()?)?),
+            "--pairs" => arguments.pairs = Some(count(&word, &value()?)?),
+            "--replay" => arguments.replay = true,
             "--version" => arguments.version = Some(value()?),
             "--streams" => arguments.churn.streams = count(&word, &value()?)?,
             "--sidecars" => arguments.churn.sidecars = count(&word, &value()?)?,
@@ -201,40 +202,23 @@ fn count(option: &str, value: &str) -> Result<usize, String> {
 
 async fn measure(arguments: &Arguments) -> io::Result<()> {
     let usual: &[&str] = match arguments.command.as_str() {
-        "stops" if arguments.busy => &stops::busy::VERSIONS,
         "stops" => &stops::VERSIONS,
-        "network" | "topologies" | "host-faults" => &network::supercluster::VERSIONS,
+        "network" | "topologies" => &network::supercluster::VERSIONS,
+        "table" => &table::VERSIONS,
         _ => &assets::VERSIONS,
     };
     let versions = arguments.version.as_deref().map_or(usual.to_vec(), |version| vec![version]);
     let (percent, record) = (arguments.percent, arguments.churn.record.as_deref());
-    let table = network::topologies::Plan {
-        versions: &versions,
-        filter: &arguments.fault,
-        jobs: arguments.jobs,
-        record,
-    };
+    let jobs = arguments.jobs.unwrap_or(if arguments.command == "table" { table::JOBS } else { 4 });
+    let plan = network::topologies::Plan { versions: &versions, filter: &arguments.fault, jobs, record };
     match arguments.command.as_str() {
-        "stops" => {
-            let plan = stops::Plan {
-                seed: arguments.churn.seed,
-                percent,
-                rolls: arguments.rounds,
-                fault: &arguments.fault,
-                record,
-            };
-            if arguments.busy {
-                stops::busy::run(&versions, &plan).await
-            } else {
-                stops::run(&versions, &plan).await
-            }
-        }
+        "stops" => stops::run(&versions, &stops::Plan { percent, rolls: arguments.rounds, record }).await,
         "network" if !arguments.layouts.is_empty() => {
             if !arguments.hosts.is_empty() {
                 return Err(io::Error::other("give `network` either numbers of hosts or layouts, not both"));
             }
-            let Arguments { layouts, rounds, jobs, fault, against, churn, .. } = arguments;
-            let (rounds, jobs, seed, against) = (*rounds, *jobs, churn.seed, against.as_deref());
+            let Arguments { layouts, rounds, fault, against, churn, .. } = arguments;
+            let (rounds, seed, against) = (*rounds, churn.seed, against.as_deref());
             let plan = network::supercluster::Plan {
                 layouts,
                 versions: &versions,
@@ -253,8 +237,8 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
             let (rounds, seed, version) = (*rounds, churn.seed, version.as_deref());
             network::run(&network::Plan { sizes, rounds, seed, fault, version, record }).await
         }
-        "topologies" => network::topologies::run(&table).await,
-        "host-faults" => host_faults::run(&table).await,
+        "table" => table::run(&plan, arguments.pairs, arguments.churn.seed, arguments.replay).await,
+        "topologies" => network::topologies::run(&plan).await,
         "inventory" => match &arguments.against {
             Some(other) => inventory::compare(&versions, percent, other).await,
             None => inventory::run(&versions, percent).await,
@@ -275,7 +259,6 @@ async fn measure_meta_group(arguments: &Arguments) -> io::Result<()> {
         "authentications" => {
             authentications::run(arguments.rounds, &arguments.fault, arguments.version.as_deref()).await
         }
-        "disks" => disks::run(arguments.version.as_deref(), &arguments.fault).await,
         "churn" => churn::run(&arguments.churn).await,
         other => Err(io::Error::other(format!("unknown benchmark {other:?}\n\n{HELP}"))),
     }

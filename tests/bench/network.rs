@@ -6,9 +6,9 @@
 //! closes connections could not reproduce that.
 
 mod client;
-mod hosts;
-mod receivers;
-mod site;
+pub(crate) mod hosts;
+pub(crate) mod receivers;
+pub(crate) mod site;
 pub(crate) mod supercluster;
 pub(crate) mod topologies;
 

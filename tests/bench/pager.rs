@@ -1,7 +1,7 @@
 //! Real Alertmanagers with the shipped configuration, and the receiver that they page.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -18,6 +18,12 @@ use crate::tools::{Tool, on_path};
 
 pub(crate) const CONFIGURATION: &str = include_str!("../../examples/deploy/alertmanager.yml");
 const SHIPPED_RECEIVER: &str = "127.0.0.1:5001";
+
+/// Returns the path of Alertmanager, which Debian installs under a longer name.
+pub(crate) fn program() -> io::Result<PathBuf> {
+    let program = on_path("prometheus-alertmanager").or_else(|| on_path("alertmanager"));
+    program.ok_or_else(|| io::Error::other("there is no Alertmanager on PATH"))
+}
 
 /// An alert that reached the receiver.
 #[derive(Clone, Debug)]
@@ -69,8 +75,7 @@ impl Pager {
     /// Starts a cluster of Alertmanagers and the receiver. The instances only notify once their gossip has
     /// settled.
     pub(crate) async fn start_cluster(dir: &Path, instances: usize, configuration: &str) -> io::Result<Self> {
-        let program = on_path("prometheus-alertmanager").or_else(|| on_path("alertmanager"));
-        let program = program.ok_or_else(|| io::Error::other("there is no Alertmanager on PATH"))?;
+        let program = program()?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let file = dir.join("alertmanager.yml");
         std::fs::write(&file, configuration.replace(SHIPPED_RECEIVER, &listener.local_addr()?.to_string()))?;

@@ -5,23 +5,34 @@
 //! it ends.
 
 use std::ffi::OsStr;
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
 use std::{env, fs, io};
 
+use futures_util::{Stream, StreamExt, stream};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
+use tokio::sync::Mutex;
+use tokio::time::sleep;
 
 /// The host number of the benchmark's own namespace, where the receivers and clients run. Other hosts count
 /// from 1.
-pub(super) const OUTSIDE: usize = 254;
+pub(crate) const OUTSIDE: usize = 254;
+/// A second address in that namespace, for proxies whose packets must be dropped apart from the clients'.
+pub(crate) const PROXY: usize = 253;
 /// The environment variable that identifies the network namespace in which the benchmark was started.
 const STARTED_IN: &str = "BENCH_STARTED_IN";
 /// The environment variable that tells a child process which test case (trial) to run, by index.
 const TRIAL: &str = "BENCH_TRIAL";
+/// The minimum delay between starting two trials, because startup uses the most CPU.
+const START_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(super) fn address(host: usize) -> String {
+pub(crate) fn address(host: usize) -> String {
     format!("10.42.0.{host}")
 }
 
@@ -41,7 +52,7 @@ fn own_namespace() -> io::Result<PathBuf> {
 }
 
 /// Whether this is the process that [`run_isolated`] has started.
-pub(super) fn is_isolated() -> io::Result<bool> {
+pub(crate) fn is_isolated() -> io::Result<bool> {
     let own = own_namespace()?;
     Ok(std::process::id() == 1 && env::var_os(STARTED_IN).is_some_and(|outer| outer != own))
 }
@@ -55,7 +66,7 @@ fn isolated_command() -> io::Result<Command> {
 }
 
 /// Runs [`isolated_command`], and returns an error if the child process fails.
-pub(super) async fn run_isolated() -> io::Result<()> {
+pub(crate) async fn run_isolated() -> io::Result<()> {
     if isolated_command()?.status().await?.success() {
         return Ok(());
     }
@@ -63,42 +74,72 @@ pub(super) async fn run_isolated() -> io::Result<()> {
 }
 
 /// Runs one trial through [`isolated_command`], and returns the result that it prints as JSON.
-pub(super) async fn run_trial<T: DeserializeOwned>(index: usize) -> io::Result<T> {
-    let child = isolated_command()?.env(TRIAL, index.to_string()).stdout(Stdio::piped()).spawn()?;
+pub(crate) async fn run_trial<T: DeserializeOwned>(index: usize) -> io::Result<T> {
+    let mut command = isolated_command()?;
+    // SIGKILL would leave a frozen disk frozen, so the trial ends itself when its stdin closes.
+    command.env(TRIAL, index.to_string()).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(false);
+    let mut child = command.spawn()?;
+    let _alive = child.stdin.take();
     let output = child.wait_with_output().await?;
     serde_json::from_slice(&output.stdout).map_err(|_| io::Error::other("the trial did not finish"))
 }
 
+/// Runs `jobs` trials at a time, and yields each index and result as the trial ends.
+pub(crate) fn run_trials<T: DeserializeOwned>(
+    count: usize,
+    jobs: usize,
+) -> impl Stream<Item = (usize, io::Result<T>)> {
+    let starting = Arc::new(Mutex::new(()));
+    let trial = move |index| {
+        let starting = starting.clone();
+        async move {
+            let turn = starting.lock().await;
+            sleep(START_INTERVAL).await;
+            drop(turn);
+            (index, run_trial(index).await)
+        }
+    };
+    stream::iter(0..count).map(trial).buffer_unordered(jobs)
+}
+
+/// Waits until the process that called [`run_trial`] has ended. Never returns in any other process.
+pub(crate) async fn abandoned() -> io::Result<()> {
+    if env::var_os(TRIAL).is_none() {
+        return std::future::pending().await;
+    }
+    let mut stdin = pipe::Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?;
+    stdin.read(&mut [0]).await.map(drop)
+}
+
 /// Returns the trial for which [`run_trial`] has started this process.
-pub(super) fn own_trial<T>(trials: &[T]) -> io::Result<&T> {
+pub(crate) fn own_trial<T>(trials: &[T]) -> io::Result<&T> {
     let trial = env::var(TRIAL).ok().and_then(|index| trials.get(index.parse::<usize>().ok()?));
     trial.ok_or_else(|| io::Error::other(format!("{TRIAL} names no trial")))
 }
 
 /// A firewall rule that drops a percentage of the packets from one host to another.
 #[derive(Clone, Copy)]
-pub(super) struct Rule {
-    pub(super) from: usize,
-    pub(super) to: usize,
-    pub(super) percent: u8,
+pub(crate) struct Rule {
+    pub(crate) from: usize,
+    pub(crate) to: usize,
+    pub(crate) percent: u8,
 }
 
 impl Rule {
-    pub(super) fn all(from: usize, to: usize) -> Self {
+    pub(crate) fn all(from: usize, to: usize) -> Self {
         Self { from, to, percent: 100 }
     }
 }
 
 /// The processes that keep the namespaces of the hosts alive.
-pub(super) struct Hosts(Vec<Child>);
+pub(crate) struct Hosts(Vec<Child>);
 
 impl Hosts {
-    pub(super) async fn start(size: usize) -> io::Result<Self> {
+    pub(crate) async fn start(size: usize) -> io::Result<Self> {
         // Delete the bridge, which still exists if this process has already tested another cluster size.
         Command::new("ip").args(["link", "delete", "switch"]).stderr(Stdio::null()).status().await?;
-        let outside = address(OUTSIDE);
-        let bridge =
-            format!("link set lo up\nlink add switch up type bridge\naddress add {outside}/24 dev switch\n");
+        let addresses = [OUTSIDE, PROXY].map(|host| format!("address add {}/24 dev switch\n", address(host)));
+        let bridge = format!("link set lo up\nlink add switch up type bridge\n{}", addresses.concat());
         feed(Command::new("ip").args(["-batch", "-"]), &bridge).await?;
         let mut hosts = Self(Vec::new());
         for host in 1..=size {
@@ -122,12 +163,12 @@ impl Hosts {
         Ok(hosts)
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.0.len()
     }
 
     /// Returns a command that runs on a host.
-    pub(super) fn command(&self, host: usize, program: impl AsRef<OsStr>) -> Command {
+    pub(crate) fn command(&self, host: usize, program: impl AsRef<OsStr>) -> Command {
         if host == OUTSIDE {
             return Command::new(program);
         }
@@ -139,7 +180,7 @@ impl Hosts {
 
     /// Replaces the firewall rules with `rules`. Packets are dropped at the receiving host, so that the
     /// sender gets no error.
-    pub(super) async fn drop_packets(&self, rules: &[Rule]) -> io::Result<()> {
+    pub(crate) async fn drop_packets(&self, rules: &[Rule]) -> io::Result<()> {
         let apply = async |host: usize| {
             let drop = |Rule { from, percent, .. }: &Rule| match percent {
                 100 => format!("ip saddr {} drop\n", address(*from)),

@@ -14,20 +14,23 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 /// The names of the mock pagers, which are also their URL paths.
-pub(super) const PAGERS: [&str; 3] = ["pagerduty", "webhook", "alertmanager"];
+pub(crate) const PAGERS: [&str; 3] = ["pagerduty", "webhook", "alertmanager"];
 
 /// An alert that went from closed to firing at a pager.
 #[derive(Clone)]
-pub(super) struct Page {
-    pub(super) at: Instant,
-    pub(super) pager: &'static str,
+pub(crate) struct Page {
+    pub(crate) at: Instant,
+    pub(crate) pager: &'static str,
     /// `false` for a warning, which wakes nobody.
-    pub(super) is_critical: bool,
-    pub(super) check: String,
-    pub(super) peer: String,
-    pub(super) summary: String,
+    pub(crate) is_critical: bool,
+    pub(crate) check: String,
+    pub(crate) peer: String,
+    pub(crate) summary: String,
     /// The summaries of further alerts under the same key, which join the open incident without a new page.
-    pub(super) later_entries: Vec<String>,
+    pub(crate) later_entries: Vec<String>,
+    pub(crate) resolved_at: Option<Instant>,
+    /// The pager's deduplication key.
+    key: String,
 }
 
 struct Received {
@@ -38,18 +41,20 @@ struct Received {
     idempotency_keys: BTreeSet<String>,
     /// The incident IDs of the META_006 alerts that the webhook has received.
     lost_quorums: BTreeSet<String>,
+    /// The documents that the webhook has received, without duplicates.
+    events: Vec<Value>,
     log: File,
 }
 
-pub(super) struct Receivers {
-    pub(super) port: u16,
+pub(crate) struct Receivers {
+    pub(crate) port: u16,
     received: Arc<Mutex<Received>>,
     _server: JoinSet<()>,
 }
 
 impl Receivers {
     /// Starts the server, which writes every request to `log`.
-    pub(super) async fn start(log: &Path) -> io::Result<Self> {
+    pub(crate) async fn start(log: &Path) -> io::Result<Self> {
         let listener = TcpListener::bind("0.0.0.0:0").await?;
         let (port, log) = (listener.local_addr()?.port(), File::create(log)?);
         let received = Received {
@@ -57,6 +62,7 @@ impl Receivers {
             open: BTreeMap::new(),
             idempotency_keys: BTreeSet::new(),
             lost_quorums: BTreeSet::new(),
+            events: Vec::new(),
             log,
         };
         let (received, mut server) = (Arc::new(Mutex::new(received)), JoinSet::new());
@@ -69,33 +75,37 @@ impl Receivers {
         Ok(Self { port, received, _server: server })
     }
 
-    pub(super) fn note(&self, text: &str) {
+    pub(crate) fn note(&self, text: &str) {
         lock(&self.received).note(text);
     }
 
-    pub(super) fn have_open_pages(&self) -> bool {
+    pub(crate) fn events(&self) -> Vec<Value> {
+        lock(&self.received).events.clone()
+    }
+
+    pub(crate) fn have_open_pages(&self) -> bool {
         lock(&self.received).open.values().any(|page| page.is_critical)
     }
 
-    pub(super) fn open_pages(&self) -> Vec<Page> {
+    pub(crate) fn open_pages(&self) -> Vec<Page> {
         lock(&self.received).open.values().filter(|page| page.is_critical).cloned().collect()
     }
 
-    pub(super) fn all_have_an_open_page(&self) -> bool {
+    pub(crate) fn all_have_an_open_page(&self) -> bool {
         let received = lock(&self.received);
         PAGERS.iter().all(|pager| received.open.values().any(|page| page.pager == *pager && page.is_critical))
     }
 
     /// Forgets the webhook's open lost-quorum alerts (META_006). When a host is replaced, the IDs of the
     /// incidents that it opened are lost with its state, so no forwarder can resolve them at a plain webhook.
-    pub(super) fn forget_lost_quorum_at_webhook(&self) {
+    pub(crate) fn forget_lost_quorum_at_webhook(&self) {
         let Received { open, lost_quorums, .. } = &mut *lock(&self.received);
         open.retain(|(pager, key), _| *pager != PAGERS[1] || !lost_quorums.contains(key));
     }
 
     /// Returns the pages received since the last call and the deduplication keys of the pages that are still
     /// open, and clears both lists.
-    pub(super) fn take(&self) -> (Vec<Page>, Vec<(&'static str, String)>) {
+    pub(crate) fn take(&self) -> (Vec<Page>, Vec<(&'static str, String)>) {
         let mut received = lock(&self.received);
         let open = std::mem::take(&mut received.open).into_iter().filter(|(_, page)| page.is_critical);
         (std::mem::take(&mut received.pages), open.map(|(key, _)| key).collect())
@@ -147,7 +157,7 @@ impl Received {
         if body["event_action"] == "trigger" {
             self.fire(key, true, [&alert["class"], &alert["source"], &alert["summary"]]);
         } else {
-            self.open.remove(&key);
+            self.resolve(&key);
         }
     }
 
@@ -155,12 +165,13 @@ impl Received {
         if !self.idempotency_keys.insert(idempotency_key) {
             return;
         }
+        self.events.push(body.clone());
         // Track open alerts by incident ID. The alert about missing heartbeats has none, so use its system ID
         // instead.
         let key = (PAGERS[1], text(body.get("incident").unwrap_or(&body["system"])));
         self.lost_quorums.extend((body["check"] == "META_006").then(|| key.1.clone()));
         if body["state"] == "resolved" {
-            self.open.remove(&key);
+            self.resolve(&key);
         } else if body["state"] == "firing" && !is_over && body["quorum_incident"].is_null() {
             let peer = body.pointer("/peer/name").unwrap_or(&body["name"]);
             self.fire(key, body["severity"] == "critical", [&body["check"], peer, &body["summary"]]);
@@ -179,7 +190,14 @@ impl Received {
                     [&labels["alertname"], &labels["peer"], &alert["annotations"]["summary"]],
                 );
             }
-            None => drop(self.open.remove(&key)),
+            None => self.resolve(&key),
+        }
+    }
+
+    fn resolve(&mut self, key: &(&'static str, String)) {
+        self.open.remove(key);
+        for page in self.pages.iter_mut().filter(|page| page.pager == key.0 && page.key == key.1) {
+            page.resolved_at.get_or_insert_with(Instant::now);
         }
     }
 
@@ -194,6 +212,8 @@ impl Received {
                 peer,
                 summary,
                 later_entries: Vec::new(),
+                resolved_at: None,
+                key: key.1.clone(),
             };
             self.open.insert(key, page.clone());
             self.pages.push(page);

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::hosts::{Hosts, OUTSIDE, address};
 use super::receivers::Receivers;
 use crate::pager::CONFIGURATION;
-use crate::tools::{self, on_path};
+use crate::tools;
 
 /// How many hosts run a forwarder, starting with the first.
 pub(super) const FORWARDERS: usize = 2;
@@ -98,8 +98,7 @@ impl Site {
     }
 
     fn start_alertmanager(&mut self) -> io::Result<()> {
-        let program = on_path("prometheus-alertmanager").or_else(|| on_path("alertmanager"));
-        let program = program.ok_or_else(|| io::Error::other("there is no Alertmanager on PATH"))?;
+        let program = crate::pager::program()?;
         let receiver = format!("127.0.0.1:{}/alertmanager", self.receivers.port);
         fs::write(self.file("alertmanager.yml"), CONFIGURATION.replace("127.0.0.1:5001/", &receiver))?;
         let mut command = self.hosts.command(OUTSIDE, program);
@@ -249,7 +248,7 @@ impl Site {
 
 /// Returns the accounts of `user.conf`, with an added `admin` user. A placeholder such as `$APP_PASSWORD`
 /// becomes the literal password `APP_PASSWORD`.
-pub(super) fn accounts() -> String {
+pub(crate) fn accounts() -> String {
     include_str!("../../../examples/deploy/user.conf")
         .replacen("users: [", "users: [\n{ user: admin, password: admin }", 1)
         .replace("password: $", "password: ")

@@ -12,14 +12,11 @@ mod judge;
 mod system;
 mod topology;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
-use tokio::sync::Mutex;
-use tokio::time::sleep;
+use futures_util::StreamExt;
 
 use super::hosts;
 use crate::cluster::binary::nats_server;
@@ -28,9 +25,6 @@ use faults::Fault;
 use judge::Outcome;
 use system::System;
 use topology::{TOPOLOGIES, Topology};
-
-/// The minimum delay between starting two test cases (rows), because startup uses the most CPU.
-const START_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Which test cases to run, and how.
 pub(crate) struct Plan<'a> {
@@ -42,6 +36,23 @@ pub(crate) struct Plan<'a> {
     pub(crate) jobs: usize,
     /// A directory for the logs of each test case.
     pub(crate) record: Option<&'a Path>,
+}
+
+impl Plan<'_> {
+    /// Keeps the rows that the filter selects. A filter that matches no row is an error, because CI selects rows
+    /// by name, and would otherwise silently skip a renamed one.
+    pub(crate) fn select<T>(&self, rows: &mut Vec<T>, name: impl Fn(&T) -> &String) -> io::Result<()> {
+        let filters = || self.filter.split(',');
+        if let Some(text) = filters().find(|text| !rows.iter().any(|row| name(row).contains(text))) {
+            let names = Vec::from_iter(BTreeSet::from_iter(rows.iter().map(|row| name(row).as_str())));
+            return Err(io::Error::other(format!(
+                "no row matches {text}; the rows are {}",
+                names.join(", ")
+            )));
+        }
+        rows.retain(|row| filters().any(|text| name(row).contains(text)));
+        Ok(())
+    }
 }
 
 struct Row<'a> {
@@ -61,14 +72,7 @@ fn rows<'a>(plan: &Plan<'a>) -> io::Result<Vec<Row<'a>>> {
             }
         }
     }
-    // Reject a filter that matches no test case. CI selects cases by name, so it would otherwise silently
-    // skip a renamed one.
-    if let Some(text) = plan.filter.split(',').find(|text| !rows.iter().any(|row| row.name.contains(text))) {
-        let names: Vec<&str> =
-            rows.iter().take(rows.len() / plan.versions.len()).map(|row| &*row.name).collect();
-        return Err(io::Error::other(format!("no row matches {text}; the rows are {}", names.join(", "))));
-    }
-    rows.retain(|row| plan.filter.split(',').any(|text| row.name.contains(text)));
+    plan.select(&mut rows, |row| &row.name)?;
     Ok(rows)
 }
 
@@ -81,17 +85,13 @@ pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
     }
     // Download nats-server now, because the test cases run in network namespaces without internet access.
     plan.versions.iter().try_for_each(|version| nats_server(Some(version)).map(drop))?;
-    let starting = Mutex::new(());
-    let children = rows.iter().enumerate().map(async |(index, row)| {
-        let turn = starting.lock().await;
-        sleep(START_INTERVAL).await;
-        drop(turn);
-        let outcome: Outcome = hosts::run_trial(index).await.unwrap_or_else(Outcome::from);
+    let children = hosts::run_trials(rows.len(), plan.jobs).map(|(index, outcome)| {
+        let (row, outcome): (_, Outcome) = (&rows[index], outcome.unwrap_or_else(Outcome::from));
         let line = format!("| {} | {} | {outcome} |", row.name, row.version);
         progress(&line);
         (index, (line, outcome.has_passed()))
     });
-    let results: BTreeMap<_, _> = stream::iter(children).buffer_unordered(plan.jobs).collect().await;
+    let results: BTreeMap<_, _> = children.collect().await;
     print_line("| row | nats-server | result | pages | first page | summaries |\n|---|---|---|---|---|---|")?;
     results.values().try_for_each(|(line, _)| print_line(line))?;
     match results.values().filter(|(_, has_passed)| !has_passed).count() {

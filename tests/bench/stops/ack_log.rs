@@ -35,8 +35,6 @@ pub(super) struct Entries {
     pub(super) acked: BTreeMap<u64, Acked>,
     /// The payload numbers of the messages that a work queue or interest stream has delivered.
     pub(super) consumed: BTreeSet<u64>,
-    /// The arrival time of each publish ack.
-    pub(super) acks: Vec<Instant>,
     /// For the stream and each of its consumers, the time at which the last successful publish or other
     /// request was sent.
     pub(super) worked: BTreeMap<String, Instant>,
@@ -58,13 +56,6 @@ impl AckLog {
         };
         entries.acked.retain(is_owed);
         entries.acked.clone()
-    }
-
-    /// Returns the longest time without an ack from `begun` until now.
-    pub(super) fn longest_gap(&self, begun: Instant) -> Duration {
-        let acks: Vec<Instant> = self.entries().acks.iter().copied().filter(|at| *at > begun).collect();
-        let moments = [&[begun], &acks[..], &[Instant::now()]].concat();
-        moments.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
     }
 
     /// Returns how many acknowledged messages the stream has lost, or `None` if it cannot be read. Lost

@@ -1,6 +1,7 @@
 //! A TCP proxy that simulates a long-distance connection by adding latency without limiting throughput.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -29,7 +30,12 @@ impl Distance {
 
     /// Starts a proxy to a port of this machine, and returns its own port.
     pub fn proxy(&self, to: u16) -> io::Result<u16> {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+        self.proxy_between("127.0.0.1:0", SocketAddr::from(([127, 0, 0, 1], to)))
+    }
+
+    /// Starts a proxy that listens on the address `from`, and returns its port.
+    pub fn proxy_between(&self, from: &str, to: SocketAddr) -> io::Result<u16> {
+        let listener = std::net::TcpListener::bind(from)?;
         listener.set_nonblocking(true)?;
         let (port, round_trip) = (listener.local_addr()?.port(), self.round_trip.subscribe());
         self.thread.spawn(async move {
@@ -42,10 +48,10 @@ impl Distance {
     }
 }
 
-async fn join(incoming: TcpStream, to: u16, round_trip: watch::Receiver<Duration>) -> io::Result<()> {
+async fn join(incoming: TcpStream, to: SocketAddr, round_trip: watch::Receiver<Duration>) -> io::Result<()> {
     let tcp_handshake = *round_trip.borrow() * 3 / 2;
     sleep(tcp_handshake).await;
-    let outgoing = TcpStream::connect(("127.0.0.1", to)).await?;
+    let outgoing = TcpStream::connect(to).await?;
     incoming.set_nodelay(true)?;
     outgoing.set_nodelay(true)?;
     let (from_incoming, to_incoming) = incoming.into_split();

@@ -12,10 +12,14 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Creates the disk; `None` if this user is not allowed to.
+    /// Creates a disk of 16 MiB; `None` if this user is not allowed to.
     pub fn new(dir: &Path) -> Option<Self> {
+        Self::with_size(dir, 16 << 20)
+    }
+
+    pub fn with_size(dir: &Path, bytes: u64) -> Option<Self> {
         let (image, at) = (dir.join("disk.img"), dir.join("disk"));
-        std::fs::File::create(&image).and_then(|file| file.set_len(16 << 20)).ok()?;
+        std::fs::File::create(&image).and_then(|file| file.set_len(bytes)).ok()?;
         std::fs::create_dir(&at).ok()?;
         let run = |words: &[&str]| {
             let done = Command::new(words[0]).args(&words[1..]).output();

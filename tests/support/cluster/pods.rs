@@ -29,18 +29,7 @@ impl Pods {
     /// Starts everything, and waits until the cluster is reported healthy. The sidecar of the first server is
     /// active. `receiver` has the forwarders' flags.
     pub async fn start(cluster: &Cluster, program: &Path, receiver: &[&str]) -> io::Result<Self> {
-        let urls: Vec<_> = cluster.names().iter().map(|name| cluster.url(name)).collect();
-        Self::start_through(cluster, &urls, program, receiver).await
-    }
-
-    /// Like [`Self::start`], but reaches the servers at these addresses.
-    pub async fn start_through(
-        cluster: &Cluster,
-        urls: &[String],
-        program: &Path,
-        receiver: &[&str],
-    ) -> io::Result<Self> {
-        let backends: Vec<_> = urls.iter().map(|url| Backend::new(url)).collect();
+        let backends: Vec<_> = cluster.names().iter().map(|name| Backend::new(&cluster.url(name))).collect();
         let frontend = |backend| Frontend::start(slice::from_ref(backend));
         let mut frontends = backends.iter().map(frontend).collect::<io::Result<Vec<_>>>()?;
         // A sidecar reaches its own server both through localhost and through the headless Service.

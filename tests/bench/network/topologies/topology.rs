@@ -38,8 +38,7 @@ const fn site(name: &'static str, link: Link, servers: usize, jetstream: usize) 
     Site { name, link, servers, jetstream }
 }
 
-pub(super) static TOPOLOGIES: [Topology; 8] = [
-    Topology { name: "one-cluster", sites: &[site("east", Root, 3, 3)] },
+pub(super) static TOPOLOGIES: [Topology; 7] = [
     Topology { name: "mixed-cluster", sites: &[site("east", Root, 5, 3)] },
     // The quorum survives the loss of west, but not of east.
     Topology { name: "supercluster", sites: &[site("east", Root, 3, 3), site("west", Gateway, 2, 2)] },

@@ -1,4 +1,4 @@
-//! The application for `bench stops --busy`, which creates the streams, publishes and consumes.
+//! The application for `bench stops`, which creates the streams, publishes and consumes.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The streams for `bench stops --busy`: 43 in three accounts, which receive about 230 messages a second.
+//! The streams for `bench stops`: 43 in three accounts, which receive about 230 messages a second.
 
 use serde_json::{Value, json};
 

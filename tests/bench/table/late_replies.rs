@@ -13,8 +13,9 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::cluster::Cluster;
+use super::layout::Server;
 use crate::cluster::background::Background;
+use crate::network::hosts::{OUTSIDE, address};
 
 #[derive(Default)]
 struct Delay {
@@ -35,20 +36,19 @@ impl Delay {
 }
 
 pub(super) struct Proxies {
-    /// The proxies' addresses, in the order of the cluster's servers.
-    pub(super) urls: Vec<String>,
     delay: watch::Sender<Delay>,
-    _thread: Background,
 }
 
 impl Proxies {
-    pub(super) fn start(cluster: &Cluster) -> io::Result<Self> {
-        let (thread, delay, mut urls) = (Background::start()?, watch::Sender::default(), Vec::new());
-        for name in cluster.names() {
-            let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
-            listener.set_nonblocking(true)?;
-            urls.push(format!("nats://{}", listener.local_addr()?));
-            let (address, delay) = (cluster.url(&name).replace("nats://", ""), delay.subscribe());
+    pub(super) fn address(server: &Server) -> String {
+        format!("{}:{}", address(OUTSIDE), 4_300 + server.host)
+    }
+
+    pub(super) async fn start(servers: &[Server], thread: &Background) -> io::Result<Self> {
+        let delay = watch::Sender::default();
+        for server in servers {
+            let listener = TcpListener::bind(Self::address(server)).await?.into_std()?;
+            let (address, delay) = (format!("{}:4222", address(server.host)), delay.subscribe());
             thread.spawn(async move {
                 let listener = TcpListener::from_std(listener).expect("a runtime with I/O");
                 while let Ok((client, _)) = listener.accept().await {
@@ -56,7 +56,7 @@ impl Proxies {
                 }
             });
         }
-        Ok(Self { urls, delay, _thread: thread })
+        Ok(Self { delay })
     }
 
     pub(super) fn delay(&self, server: &str, by: Duration) {

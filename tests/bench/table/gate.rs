@@ -1,0 +1,162 @@
+//! Asks `ok-to-stop` about every server, and obeys it.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::process::Stdio;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use serde_json::Value;
+
+use super::record::{Answer, Effect, Span, Stop, TIMED_ALERT_MAX, is_timed};
+use super::system::{NOT_RUNNING, System, ensure};
+use super::{each, pause};
+use crate::network::hosts::OUTSIDE;
+
+/// How long a refusal may outlast the repair, or the previous stop.
+const REFUSAL_MAX: f64 = 90.0;
+/// An OK may overlook a fault that is younger than this.
+pub(super) const BLIND_FOR: f64 = 3.0;
+
+/// Runs `ok-to-stop` for a server, or `impact` without one. Returns the answer's index in the record.
+async fn ask(system: &System, server: Option<&str>, wait: u64) -> io::Result<usize> {
+    let words = match server {
+        Some(server) if wait == 0 => format!("ok-to-stop {server}"),
+        Some(server) => format!("ok-to-stop {server} --wait={wait}s"),
+        None => "impact".to_owned(),
+    };
+    let (mut command, asked) =
+        (system.metawatch(OUTSIDE, &format!("{words} --format=json"))?, system.recorder.now());
+    let output = command.stdout(Stdio::piped()).spawn()?.wait_with_output().await?;
+    let mut json: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    json["code"] = output.status.code().into();
+    let answer = Answer { server: server.map(str::to_owned), span: Span(asked, system.recorder.now()), json };
+    let answers = &mut system.recorder.get().answers;
+    answers.push(answer);
+    Ok(answers.len() - 1)
+}
+
+/// Waits until a server may stop, for a step that then stops it for good.
+pub(super) async fn wait_for_ok(system: &System, server: &str) -> io::Result<()> {
+    let is_allowed =
+        async || io::Result::Ok(first_ok(system, &[server.to_owned()], 20, |_| true).await?.is_some());
+    system.retry(async |_| ensure(is_allowed().await?, "`ok-to-stop` keeps refusing")).await
+}
+
+/// Asks about all these servers at once, and returns the first that gets an OK and may be stopped.
+async fn first_ok(
+    system: &System,
+    servers: &[String],
+    wait: u64,
+    may_stop: impl Fn(&str) -> bool,
+) -> io::Result<Option<(String, usize)>> {
+    let mut answers: FuturesUnordered<_> =
+        servers.iter().map(async |it| (it, ask(system, Some(it), wait).await)).collect();
+    while let Some((server, index)) = answers.next().await {
+        let (index, is_stoppable) = (index?, !system.is(server, &NOT_RUNNING));
+        let is_stoppable = is_stoppable && !system.is(server, &[Effect::Frozen, Effect::DiskHung]);
+        let (record, now) = (system.recorder.get(), system.recorder.now());
+        let is_outdated =
+            record.touches.iter().any(|it| it.effect != Effect::Edited && it.span.0 > now - BLIND_FOR);
+        if record.answers[index].json["code"] == 0 && is_stoppable && !is_outdated && may_stop(server) {
+            return Ok(Some((server.clone(), index)));
+        }
+    }
+    Ok(None)
+}
+
+/// Stops a server and reboots its host. It stays down until the replicated streams work without it, or for
+/// longer than any election takes.
+async fn stop(system: &System, server: &str, answer: usize) -> io::Result<()> {
+    let Ok(_turn) = system.stopping.try_lock() else { return Ok(()) };
+    let was_free = system.claimed.borrow_mut().insert(server.to_owned());
+    let signal = if system.recorder.get().stops.len().is_multiple_of(2) { "USR2" } else { "TERM" };
+    let stopped = system.take_down(Effect::Stopped, &[server.to_owned()], signal).await?;
+    let exited = system.recorder.now();
+    system.with_disk(server, |disk| disk.mount_again())?;
+    pause(5.0).await;
+    let has_resumed =
+        || system.failing(exited, false).iter().all(|it| !system.recorder.get().survives_a_stop(it, exited));
+    system.wait_until(20.0, has_resumed).await;
+    let down = Span(exited, system.recorder.now());
+    system.recorder.get().stops.push(Stop { server: server.to_owned(), answer, down });
+    system.claimed.borrow_mut().retain(|name| name != server || !was_free);
+    system.end(stopped).await
+}
+
+fn members(system: &System) -> Vec<String> {
+    system.members().map(|server| server.name.clone()).collect()
+}
+
+/// Asks while the script runs, and stops each server once, as soon as it gets an OK. The OK for a server that a
+/// step is working on is left to [`hold`], so that the fault lasts as long as the step says.
+pub(super) async fn during_script(system: &System) -> io::Result<()> {
+    let (mut stopped, is_over) = (BTreeSet::new(), || system.recorder.get().repaired_at.is_some());
+    while !is_over() {
+        if system.is_asking.get() {
+            let is_free = |it: &str| {
+                system.is_asking.get() && !stopped.contains(it) && !system.claimed.borrow().contains(it)
+            };
+            let round = async {
+                ask(system, None, 0).await?;
+                let found = first_ok(system, &members(system), 15, is_free).await?;
+                pause(if found.is_none() { 5.0 } else { 0.0 }).await;
+                io::Result::Ok(found)
+            };
+            let found =
+                tokio::select! { found = round => found?, _ = system.wait_until(3_600.0, is_over) => None };
+            if let Some((server, answer)) = found {
+                stop(system, &server, answer).await?;
+                stopped.insert(server);
+            }
+        }
+        pause(0.25).await;
+    }
+    Ok(())
+}
+
+/// Lets a fault last, and then obeys an OK for one of the faulty servers, before the manual's repair.
+pub(super) async fn hold(system: &System, faulty: &[String], seconds: f64) -> io::Result<()> {
+    system.is_asking.set(true);
+    pause(seconds).await;
+    let running = Vec::from_iter(faulty.iter().filter(|it| !system.is(it, &NOT_RUNNING)).cloned());
+    let may_stop = !running.iter().any(|it| system.is(it, &[Effect::Frozen, Effect::DiskHung]));
+    if may_stop
+        && seconds > 60.0
+        && let Some((server, answer)) = first_ok(system, &running, 0, |_| true).await?
+    {
+        stop(system, &server, answer).await?;
+    }
+    Ok(())
+}
+
+/// Restarts every server once, in the order and as fast as `ok-to-stop` allows. If it keeps refusing them all,
+/// one is stopped anyway, to see whether that breaks anything.
+pub(super) async fn rolling_restart(system: &System) -> io::Result<()> {
+    let (mut remaining, began) = (members(system), system.recorder.now());
+    let mut refused_since = began;
+    while !remaining.is_empty() {
+        let found = first_ok(system, &remaining, 10, |it| !system.claimed.borrow().contains(it)).await?;
+        let now = system.recorder.now();
+        let last =
+            system.recorder.get().answers.iter().rposition(|it| it.server.as_ref() == remaining.first());
+        if let Some((server, answer)) = found {
+            let stops = system.recorder.get().stops.len();
+            stop(system, &server, answer).await?;
+            remaining.retain(|name| *name != server || system.recorder.get().stops.len() == stops);
+            refused_since = system.recorder.now();
+        } else if now < began + TIMED_ALERT_MAX
+            && last.is_some_and(|last| {
+                each(&system.recorder.get().answers[last].json["alerts"]).any(|it| is_timed(&it["check"]))
+            })
+        {
+            pause(30.0).await;
+            refused_since = now;
+        } else if let Some(answer) = last.filter(|_| now > refused_since + REFUSAL_MAX) {
+            return stop(system, &remaining[0], answer).await;
+        } else {
+            pause(1.0).await;
+        }
+    }
+    Ok(())
+}

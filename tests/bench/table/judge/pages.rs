@@ -1,0 +1,202 @@
+//! The rules about who is paged: no missed loss, no missed outage and no false page.
+
+use serde_json::Value;
+
+use super::{Finding, GONE, IMPAIRED, OFFLINE, Rule, SHORTLY, api_of, family};
+use crate::table::each;
+use crate::table::record::Effect::*;
+use crate::table::record::{API, Effect, Page, Record, Span, stream_of};
+
+const RECEIVERS: [&str; 2] = ["pagerduty", "alertmanager"];
+/// The alerts that say that a whole group is in trouble, or that nobody can tell.
+const ABOUT_GROUP: [&str; 6] = ["META_002", "META_006", "META_101", "META_105", "META_108", "MetawatchQuiet"];
+/// The watcher lists every stream this often, for its health checks, with a margin for the request.
+const LISTED_EVERY: f64 = 23.0;
+const OUTAGE_MAX: f64 = 90.0;
+const OFFLINE_MAX: f64 = 60.0;
+const LOST_QUORUM_MAX: f64 = 15.0;
+/// A disk may be frozen for this long, as for a snapshot, without a page.
+const SNAPSHOT_MAX: f64 = 25.0;
+/// How many streams an event names at most.
+const NAMED_MAX: usize = 5;
+
+impl Record {
+    /// Returns the critical events that a page stands for.
+    fn events_of(&self, page: &Page) -> impl Iterator<Item = &Value> {
+        let span = Span(page.span.0 - SHORTLY, page.span.1);
+        let events =
+            self.events.iter().filter(move |(at, _)| span.covers(Span(*at, *at))).map(|(_, event)| event);
+        events
+            .filter(|it| it["check"] == page.check && it["severity"] == "critical" && it["state"] == "firing")
+    }
+
+    fn page_names(&self, page: &Page, asset: &str) -> bool {
+        let names = |event| self.named_in(event).contains(stream_of(asset));
+        self.events_of(page)
+            .any(|event| names(event) || each(&event["cause"]["because"]).count() >= NAMED_MAX)
+    }
+
+    /// Returns the first receiver that had no fitting page open at any time in the span.
+    fn unpaged(&self, span: Span, fits: impl Fn(&Page) -> bool) -> Option<&'static str> {
+        let has_page = |receiver| {
+            self.pages.iter().any(|it| it.receiver == receiver && it.span.overlaps(span) && fits(it))
+        };
+        RECEIVERS.into_iter().find(|receiver| !has_page(*receiver))
+    }
+}
+
+pub(super) fn missed_losses(record: &Record) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for loss in record.losses.iter().filter(|loss| !record.assets[&loss.stream].in_memory) {
+        let fits = |page: &Page| {
+            page.check == "META_105" || (page.check == "META_109" && record.page_names(page, &loss.stream))
+        };
+        if loss.span.0 - loss.acked >= LISTED_EVERY
+            && let Some(receiver) = record.unpaged(Span(loss.span.0, record.end), fits)
+        {
+            let details = format!(
+                "{} lost {} messages, and no page at {receiver} names it",
+                loss.stream, loss.messages
+            );
+            findings.push(Rule::MissedLoss.broken(family(&loss.stream), loss.span.1, details));
+        }
+    }
+    findings
+}
+
+pub(super) fn missed_outages(record: &Record) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut require = |about: &str, what: String, span: Span, fits: &dyn Fn(&Page) -> bool| {
+        if let Some(receiver) = record.unpaged(span, |page| ABOUT_GROUP.contains(&&*page.check) || fits(page))
+        {
+            findings.push(Rule::MissedOutage.broken(
+                about,
+                span.0,
+                format!("{what}, with no page at {receiver}"),
+            ));
+        }
+    };
+    for name in record.assets.keys() {
+        for (client, failure) in record.failures(name).filter(|(_, it)| it.length() >= OUTAGE_MAX) {
+            // A page about an unrelated server doesn't count, and neither does one for a passing stop.
+            let is_cause = |server: &str| {
+                let is_involved = server == client
+                    || name.starts_with(API)
+                    || record.holders(name, failure).contains(server);
+                is_involved
+                    && record
+                        .periods(server, &IMPAIRED)
+                        .iter()
+                        .any(|it| it.overlaps(Span(failure.0, failure.0 + SHORTLY)) && it.length() > 30.0)
+            };
+            let fits = |page: &Page| match &*page.check {
+                "META_001" => is_cause(&page.peer),
+                "META_109" => record.page_names(page, name),
+                _ => true,
+            };
+            let due = failure.0 + OUTAGE_MAX;
+            if !record.was_throughout(stream_of(name), &[Edited], Span(failure.0 + 10.0, due)) {
+                let what = format!("{name} failed on {client} for {:.0} s", failure.length());
+                require(family(name), what, Span(due - 5.0, due + 5.0), &fits);
+            }
+        }
+    }
+    for server in record.servers.keys() {
+        for period in record.periods(server, &OFFLINE).into_iter().filter(|it| it.length() > OFFLINE_MAX) {
+            // The page must stay open, unless the server is removed.
+            for at in [period.0 + OFFLINE_MAX, period.1.min(record.end) - 1.0] {
+                if !record.was(server, &[Removed], Span(period.0, at)) {
+                    require("server", format!("{server} was offline"), Span(at, at), &|page| {
+                        page.peer == *server
+                    });
+                }
+            }
+        }
+    }
+    for domain in record.domains() {
+        for outage in lost_quorums(record, domain) {
+            // A page that comes a little after the end still tells someone.
+            let span = Span(outage.0, outage.1 + SHORTLY);
+            require(
+                "quorum",
+                format!("{domain} had no quorum for {:.0} s", outage.length()),
+                span,
+                &|page| page.check == "META_001" && page.span.overlaps(outage),
+            );
+        }
+    }
+    findings
+}
+
+/// Returns the times in which most peers were down, or the API served no client, for long enough to page.
+fn lost_quorums(record: &Record, domain: &str) -> Vec<Span> {
+    let api = api_of(domain);
+    let starts = record.touches.iter().map(|touch| touch.span.0).filter(|start| *start > record.warm_at);
+    let spans = starts
+        .chain(record.failures(&api).map(|(_, it)| it.0 + 1.0))
+        .map(|it| Span(it, it + LOST_QUORUM_MAX));
+    let is_lost = |span: &Span| {
+        record.for_most(domain, span.0, |peer| record.was_throughout(peer, &GONE, *span))
+            || record.was_down(&api, *span)
+    };
+    let until_end = |span: Span| {
+        let longer = (0..).map(|more| Span(span.0, span.1 + f64::from(more)));
+        longer.take_while(|it| it.1 < record.end && is_lost(it)).last()
+    };
+    spans.filter_map(until_end).collect()
+}
+
+pub(super) fn false_pages(record: &Record) -> Vec<Finding> {
+    let is_false = |page: &&Page| !is_justified(record, page);
+    let finding =
+        |page: &Page| Rule::FalsePage.broken(&page.check, page.span.0, format!("about {}", page.peer));
+    record.pages.iter().filter(is_false).map(finding).collect()
+}
+
+fn is_justified(record: &Record, page: &Page) -> bool {
+    let (at, domains) = (page.span.0, record.domains());
+    let last = |seconds| Span(at - seconds, at);
+    let touches = |effects: &'static [Effect], span: Span| {
+        record.touches.iter().filter(move |it| effects.contains(&it.effect) && it.span.overlaps(span))
+    };
+    let any = |effects| touches(effects, last(SHORTLY)).next().is_some();
+    let most = |effects: &[Effect], span| {
+        domains.iter().any(|it| record.for_most(it, at, |peer| record.was(peer, effects, span)))
+    };
+    // Stops one after another never cost a quorum, so the faults must have held at the same moment.
+    let most_at_once =
+        |effects, span| touches(effects, span).any(|it| most(effects, Span(it.span.0, it.span.0)));
+    let has_no_leader = |domain: &&str| {
+        let api = api_of(domain);
+        let mut failures = record.failures(&api).filter(|(_, it)| it.overlaps(last(SHORTLY)));
+        failures.any(|(_, it)| record.was_down(&api, Span(it.0, it.0 + 8.0)))
+    };
+    let is_broken = |asset| {
+        let has_failed = record.has_failed(asset, last(SHORTLY), 10.0);
+        record.had_replica_on(asset, &[WritesFail, DiskHung, Removed], last(SHORTLY))
+            || (has_failed && !record.was(stream_of(asset), &[Edited], last(SHORTLY)))
+    };
+    let has_lost = |asset| {
+        record.losses.iter().any(|loss| loss.stream == stream_of(asset) && loss.span.0 < at)
+            || record.had_replica_on(asset, &[DataLost], last(4.0 * SHORTLY))
+    };
+    let mut named = record.events_of(page).flat_map(|event| record.named_in(event)).peekable();
+    match &*page.check {
+        "META_001" => record.touches(&page.peer, &IMPAIRED).any(|it| {
+            it.span.overlaps(last(SHORTLY)) && (it.effect != DiskHung || it.span.length() > SNAPSHOT_MAX)
+        }),
+        // A watcher or forwarder on the minority's side of a partition sees no quorum either.
+        "META_002" | "META_006" | "META_101" | "MetawatchQuiet" => {
+            let is_split = any(&[Partitioned, WrongPassword]);
+            is_split || most_at_once(&IMPAIRED, last(SHORTLY)) || domains.iter().any(has_no_leader)
+        }
+        "META_103" => touches(&[Crashed, Dead], last(300.0)).count() >= 3,
+        "META_104" => any(&[RouteDead, Partitioned]),
+        "META_105" => most(&[DataLost], Span(0.0, at)),
+        // The write error can be in the job's stream, which the application doesn't follow.
+        "META_107" => (named.peek().is_none() && any(&[WritesFail])) || named.any(is_broken),
+        "META_108" => most_at_once(&GONE, last(2.0 * SHORTLY)),
+        "META_109" => named.any(has_lost),
+        _ => false,
+    }
+}

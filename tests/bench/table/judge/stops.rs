@@ -1,0 +1,128 @@
+//! The rules about `ok-to-stop`: no false OK and no needless refusal.
+
+use serde_json::Value;
+
+use super::{Finding, IMPAIRED, Rule, asset_name, family};
+use crate::table::each;
+use crate::table::gate::BLIND_FOR;
+use crate::table::record::Effect::*;
+use crate::table::record::{Effect, Loss, Record, Span, Stop, stream_of};
+
+/// How long an asset may be down after a stop before that counts as a lost quorum. Elections take less.
+const ELECTION_MAX: f64 = 20.0;
+
+/// Returns what a stop has broken, as a family of assets and a description.
+fn damage(record: &Record, stop: &Stop) -> Vec<(String, String)> {
+    let (answered, mut damage) = (record.answers[stop.answer].span.1, Vec::new());
+    // No answer can foresee a fault or an operation that the script begins during the stop.
+    let began_meanwhile = |subject: &str, effects: &[Effect]| {
+        record.touches(subject, effects).any(|it| it.span.0 > answered - BLIND_FOR && it.span.0 < stop.down.1)
+    };
+    if record.servers.keys().any(|server| *server != stop.server && began_meanwhile(server, &IMPAIRED)) {
+        return damage;
+    }
+    let stopped = Span(stop.down.0 + 1.0, stop.down.0 + 1.0 + ELECTION_MAX);
+    for name in record.assets.keys().filter(|name| record.survives_a_stop(name, answered)) {
+        let has_worked = !record.was_down(name, Span(answered - BLIND_FOR, answered));
+        if has_worked
+            && stop.down.covers(stopped)
+            && record.was_down(name, stopped)
+            && !began_meanwhile(stream_of(name), &[Edited])
+        {
+            damage.push(("quorum".to_owned(), format!("{name} lost its quorum")));
+        }
+    }
+    for loss in
+        record.losses.iter().filter(|it| is_during(record, it, stop) && !is_explained_by_faults(record, it))
+    {
+        damage.push((
+            family(&loss.stream).to_owned(),
+            format!("{} lost {} messages", loss.stream, loss.messages),
+        ));
+    }
+    damage
+}
+
+fn is_during(record: &Record, loss: &Loss, stop: &Stop) -> bool {
+    let overlaps = |it: &Stop| loss.span.overlaps(Span(record.answers[it.answer].span.1, it.down.1));
+    // If a loss could come from either of two stops, the one that was refused is the likelier cause.
+    let is_refused = |it: &Stop| record.answers[it.answer].json["code"] != 0;
+    let is_likeliest = is_refused(stop) || !record.stops.iter().any(|it| is_refused(it) && overlaps(it));
+    overlaps(stop) && is_likeliest && record.holders(&loss.stream, loss.span).contains(&*stop.server)
+}
+
+pub(super) fn needless_losses(record: &Record) -> Vec<Finding> {
+    let is_blamed_on_stop =
+        |loss| record.stops.iter().any(|it| is_during(record, loss, it) && !damage(record, it).is_empty());
+    let losses =
+        record.losses.iter().filter(|it| !is_explained_by_faults(record, it) && !is_blamed_on_stop(it));
+    let details = |loss: &Loss| format!("{} lost {} messages", loss.stream, loss.messages);
+    losses.map(|it| Rule::NeedlessLoss.broken(family(&it.stream), it.span.1, details(it))).collect()
+}
+
+/// Whether the script had destroyed most replicas, so that the messages were lost whatever anyone stopped.
+fn is_explained_by_faults(record: &Record, loss: &Loss) -> bool {
+    let effects: &[Effect] = if record.assets[&loss.stream].in_memory {
+        &[Crashed, Dead, Removed, WritesFail]
+    } else {
+        &[DataLost, Removed]
+    };
+    let (since, holders) = (
+        Span(loss.acked.min(loss.span.0), loss.span.1),
+        record.holders(&loss.stream, Span(loss.span.0, loss.span.0)),
+    );
+    2 * holders.iter().filter(|server| record.was(server, effects, since)).count() > holders.len()
+}
+
+pub(super) fn false_oks(record: &Record) -> Vec<Finding> {
+    let of_stop = |stop: &Stop| {
+        let finding = |(about, what): (String, String)| {
+            Rule::FalseOk.broken(&about, stop.down.0, format!("{} stopped, and {what}", stop.server))
+        };
+        Vec::from_iter(damage(record, stop).into_iter().map(finding))
+    };
+    record
+        .stops
+        .iter()
+        .filter(|stop| record.answers[stop.answer].json["code"] == 0)
+        .flat_map(of_stop)
+        .collect()
+}
+
+pub(super) fn needless_refusals(record: &Record) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for stop in record.stops.iter().filter(|stop| damage(record, stop).is_empty()) {
+        let (json, so_far) = (&record.answers[stop.answer].json, Span(0.0, stop.down.0));
+        // These are the precautions in docs/restarting.md.
+        let is_precaution = |entry: &&Value| {
+            let name = asset_name(entry);
+            let has_emptied_store = record.losses.iter().any(|it| {
+                it.stream.starts_with("IDLE") && record.had_replica_on(&it.stream, &[DataLost], so_far)
+            });
+            entry["may_have_holes"] == true
+                || (entry["loses_messages"] == true && has_emptied_store)
+                || (entry["broken"] == true && record.had_replica_on(&name, &[DataLost, WritesFail], so_far))
+        };
+        let entries = || {
+            // The job's stream can block a single answer, while it is being created.
+            each(&json["blocking"]).chain(each(&json["changing"])).filter(|it| it["stream"] != "TEMP")
+        };
+        let about = match entries().find(|entry| !is_precaution(entry)) {
+            _ if json["code"] == 0 => continue,
+            Some(entry) if entry["loses_messages"] == true => "loses-messages",
+            Some(entry) if entry["size"].as_u64() > entry["replicas"].as_u64() => "voters",
+            Some(_) => "replicas",
+            None if entries().next().is_some() => continue,
+            None => ["alerts", "cut", "unknown"]
+                .into_iter()
+                .find(|list| json[list][0] != Value::Null)
+                .unwrap_or("meta"),
+        };
+        findings.push(Rule::NeedlessRefusal.broken(
+            about,
+            stop.down.0,
+            format!("{}: {}", stop.server, json["summary"]),
+        ));
+    }
+    findings
+}
