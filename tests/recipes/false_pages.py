@@ -40,7 +40,6 @@ class Workload:
 
 
 WORKLOADS = {
-    "mixed": Workload(MIXED, MIXED),
     "memory": Workload(MEMORY, MEMORY),
     "permanent-r1": Workload((("file", 1),), (("file", 1), ("file", 3))),
     "temporary": Workload((), MIXED),

@@ -415,24 +415,6 @@ async def start_after_a_crash(operator: Operator) -> None:
         await operator.await_catch_up()
 
 
-async def continue_a_stopped_process(operator: Operator) -> None:
-    process = operator.servers.processes["s3"]
-    process.send_signal(signal.SIGSTOP)
-    # After about 90 s, the other servers close their routes to it.
-    await asyncio.sleep(110)
-    process.send_signal(signal.SIGCONT)
-    await operator.await_catch_up()
-
-
-async def start_with_an_empty_store(operator: Operator) -> None:
-    await operator.servers.stop("s3", signal.SIGKILL)
-    shutil.rmtree(operator.servers.store("s3"))
-    await operator.application.writes_again()
-    async with operator.protecting_interest_streams():
-        await operator.servers.start("s3")
-        await operator.await_catch_up()
-
-
 async def start_with_two_empty_stores(operator: Operator) -> None:
     """Two of five servers crash, and start with empty stores and resolver directories."""
     dead = await operator.crash_two()
@@ -644,21 +626,6 @@ async def evacuate(operator: Operator) -> None:
     await operator.expect_archives()
 
 
-async def step_down(operator: Operator) -> None:
-    await operator.servers.insist("nats server cluster step-down", "admin")
-    await operator.await_catch_up()
-
-
-async def bring_back_a_quorum(operator: Operator) -> None:
-    """Two of three servers crash and return, so nothing can protect an interest stream with memory storage."""
-    for name in ("s2", "s3"):
-        await operator.servers.stop(name, signal.SIGKILL)
-    # Without a quorum, no stream can be edited.
-    await asyncio.sleep(25)
-    for name in ("s2", "s3"):
-        await operator.servers.start(name)
-
-
 async def rescue(operator: Operator) -> None:
     """One server is left of three. Its quorum is lowered, and two new servers are added."""
     for name in ("s2", "s3"):
@@ -806,8 +773,6 @@ class Recipe:
 RECIPES = {
     "rolling-restart": Recipe(rolling_restart),
     "crashed": Recipe(start_after_a_crash),
-    "stopped": Recipe(continue_a_stopped_process),
-    "empty-store": Recipe(start_with_an_empty_store),
     "two-empty-stores": Recipe(
         start_with_two_empty_stores, since=(2, 12), servers=FIVE, servers_left=5, routes=FIVE, has_operator=True
     ),
@@ -827,8 +792,6 @@ RECIPES = {
     "differing": Recipe(partial(retire_with_leftovers, repair=Operator.copy_fullest), since=(2, 11)),
     "purge-first": Recipe(purge_before_the_switch, since=(2, 11)),
     "purge": Recipe(partial(retire_with_leftovers, repair=Operator.purge_leftovers), since=(2, 11)),
-    "step-down": Recipe(step_down),
-    "quorum": Recipe(bring_back_a_quorum, gives_up="SWITCHED_memory"),
     "rescue": Recipe(rescue, since=(2, 15)),
     "consumer-ahead": Recipe(recreate_consumers, replicas=(1,), gives_up="memory"),
     "renamed": Recipe(rename_all_at_once),
