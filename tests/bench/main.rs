@@ -81,7 +81,7 @@ options:
   --percent N    the size of `stops` and `inventory` [default: 100]
   --version V    their nats-server [default: 2.10.25 and 2.15.4]
   --against PATH another build of metawatch, with which `inventory` and `network LAYOUT` compare this one
-  --jobs N       how many trials `network LAYOUT`, `topologies` and `table` run at once [default: 4; 10 for `table`]
+  --jobs N       how many trials `network LAYOUT`, `topologies` and `table` run at once [default: 4; 12 for `table`]
   --pairs N      `table` runs N pairs of steps instead, with the seeds from --seed on
   --replay       `table` judges the records of an earlier run again, without starting anything
   --seed N       other random choices for `churn`, `network` and `table` [default: 1]

@@ -19,7 +19,7 @@ mod streams;
 mod system;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -31,7 +31,7 @@ use crate::figures::{print_line, progress};
 use crate::network::hosts;
 use crate::network::topologies::Plan;
 use known::Verdict;
-use record::Record;
+use record::{Page, Record, Span, Stop};
 use rows::Row;
 
 /// The newest version comes first.
@@ -96,7 +96,7 @@ pub(crate) async fn run(plan: &Plan<'_>, pairs: Option<usize>, seed: u64, replay
 }
 
 /// Judges a row, saves its record and its timeline, and returns its line of the table.
-fn report(row: &Row, record: &Record, directory: &PathBuf) -> io::Result<(Verdict, String)> {
+fn report(row: &Row, record: &Record, directory: &Path) -> io::Result<(Verdict, String)> {
     let findings = judge::judge(record);
     let mut kinds = BTreeMap::new();
     for finding in &findings {
@@ -111,12 +111,19 @@ fn report(row: &Row, record: &Record, directory: &PathBuf) -> io::Result<(Verdic
         fs::write(directory.join("timeline.txt"), format!("{findings}\n{}", record.timeline()))?;
         fs::write(directory.join("record.json"), serde_json::to_vec(record)?)?;
     }
-    let pages = Vec::from_iter(record.pages.iter().filter(|page| page.receiver == "pagerduty"));
-    let fault =
-        record.touches.iter().find(|touch| touch.span.0 > record.warm_at).map_or(0.0, |touch| touch.span.0);
-    let first = pages
-        .first()
-        .map_or("–".to_owned(), |page| format!("{} after {:.0} s", page.check, page.span.0 - fault));
+    // Every stop pages, so only the other pages are counted.
+    let is_for_stop = |page: &Page| {
+        let stopping = |stop: &Stop| Span(record.answers[stop.answer].span.1, stop.down.1 + 2.0);
+        record
+            .stops
+            .iter()
+            .any(|it| it.server == page.peer && stopping(it).covers(Span(page.span.0, page.span.0)))
+    };
+    let pages =
+        Vec::from_iter(record.pages.iter().filter(|it| it.receiver == "pagerduty" && !is_for_stop(it)));
+    let began = record.touches.iter().map(|it| it.span.0).find(|at| *at > record.warm_at).unwrap_or(0.0);
+    let first =
+        pages.first().map_or("–".to_owned(), |it| format!("{} after {:.0} s", it.check, it.span.0 - began));
     let lost: usize = record.losses.iter().map(|loss| loss.messages).sum();
     let (stops, minutes) = (record.stops.len(), record.end / 60.0);
     let cells = format!("{} | {first} | {stops} | {lost} | {minutes:.1} | {}", pages.len(), texts.join("; "));

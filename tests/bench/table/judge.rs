@@ -11,7 +11,7 @@ use std::fmt;
 use serde_json::Value;
 
 use super::record::Effect::*;
-use super::record::{API, Effect, Record, Span};
+use super::record::{API, Effect, Record, Span, Stop};
 
 /// The effects under which a server has no process.
 const GONE: [Effect; 3] = [Stopped, Crashed, Dead];
@@ -64,8 +64,10 @@ pub(super) fn judge(record: &Record) -> Vec<Finding> {
         pages::false_pages,
         words::false_causes,
         words::false_impacts,
+        words::omitted_impacts,
         words::false_reasons,
         words::false_resolutions,
+        words::stuck_alerts,
         stops::false_oks,
         stops::needless_refusals,
         stops::needless_losses,
@@ -113,6 +115,10 @@ impl Record {
     /// Whether the predicate holds for so many of a domain's peers that the rest have no quorum.
     fn for_most(&self, domain: &str, at: f64, predicate: impl Fn(&str) -> bool) -> bool {
         2 * self.peers(domain, at).filter(|peer| predicate(peer)).count() >= self.peers(domain, at).count()
+    }
+
+    fn was_refused(&self, stop: &Stop) -> bool {
+        self.answers[stop.answer].json["code"] != 0
     }
 
     fn domains(&self) -> BTreeSet<&str> {

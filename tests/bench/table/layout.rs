@@ -73,6 +73,12 @@ impl Layout {
             let is_listed = |it: &Server| it.site == site && (server.is_spare || !it.is_spare);
             Vec::from_iter(self.servers().into_iter().filter(is_listed).map(|it| url(it.host)))
         };
+        // These tags give the R2 streams the same servers in every run.
+        let r2_streams = match name.chars().last() {
+            Some('2') => "R2_FILE",
+            Some('3') => "R2_MEMORY",
+            _ => "R2_FILE, R2_MEMORY",
+        };
         let password = if settings.has_wrong_password { "wrong" } else { "right" };
         let routes = urls(site, &|host| format!("nats://route:{password}@{}:6222", address(host)));
         let gateways = |site| urls(site, &|host| format!("nats://{}:7222", address(host)));
@@ -96,7 +102,7 @@ impl Layout {
         let accounts =
             accounts().replacen("accounts {", if settings.has_tenant { tenant } else { "accounts {" }, 1);
         format!(
-            "server_name: {name}\nserver_tags: [{name}]\nlame_duck_grace_period: 1s\nlame_duck_duration: 30s
+            "server_name: {name}\nserver_tags: [{name}, {r2_streams}]\nlame_duck_grace_period: 1s\nlame_duck_duration: 30s
             jetstream {{ store_dir: {name}/disk, max_mem: 256MB, max_file: 256MB{domain} }}
             cluster {{ name: {site}, listen: \"{own}:6222\", routes: {routes:?}
                 authorization {{ user: route, password: {password} }} }}

@@ -54,6 +54,7 @@ pub(super) fn all(layout: Layout) -> Vec<Stream> {
         }
         config["placement"] = match replicas {
             1 => json!({"tags": [server.name]}),
+            2 => json!({"cluster": server.site, "tags": [name]}),
             _ => json!({"cluster": server.site}),
         };
         Stream { name: name.to_owned(), domain: server.domain, config, replicas, is_busy, consumers }

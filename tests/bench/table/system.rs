@@ -386,8 +386,8 @@ impl System {
     pub(super) async fn create(&self, stream: &Stream) -> io::Result<()> {
         let Stream { name, domain, .. } = stream;
         self.request_in(domain, &format!("STREAM.CREATE.{name}"), &stream.config).await?;
-        if stream.is_busy && stream.replicas == 1 {
-            // Only the idle R1 streams keep their tags, so that another server can inherit a busy one.
+        if stream.is_busy && stream.replicas < 3 {
+            // Only the idle R1 streams keep their tags, so that another server can inherit a busy stream.
             self.edit_in(domain, name, json!({"placement": null})).await?;
         }
         for consumer in stream.consumers {

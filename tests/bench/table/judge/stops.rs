@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Finding, IMPAIRED, Rule, asset_name, family};
+use super::{Finding, IMPAIRED, Rule, asset_name, family, text};
 use crate::table::each;
 use crate::table::gate::BLIND_FOR;
 use crate::table::record::Effect::*;
@@ -46,8 +46,8 @@ fn damage(record: &Record, stop: &Stop) -> Vec<(String, String)> {
 fn is_during(record: &Record, loss: &Loss, stop: &Stop) -> bool {
     let overlaps = |it: &Stop| loss.span.overlaps(Span(record.answers[it.answer].span.1, it.down.1));
     // If a loss could come from either of two stops, the one that was refused is the likelier cause.
-    let is_refused = |it: &Stop| record.answers[it.answer].json["code"] != 0;
-    let is_likeliest = is_refused(stop) || !record.stops.iter().any(|it| is_refused(it) && overlaps(it));
+    let is_likeliest =
+        record.was_refused(stop) || !record.stops.iter().any(|it| record.was_refused(it) && overlaps(it));
     overlaps(stop) && is_likeliest && record.holders(&loss.stream, loss.span).contains(&*stop.server)
 }
 
@@ -75,54 +75,41 @@ fn is_explained_by_faults(record: &Record, loss: &Loss) -> bool {
 }
 
 pub(super) fn false_oks(record: &Record) -> Vec<Finding> {
-    let of_stop = |stop: &Stop| {
-        let finding = |(about, what): (String, String)| {
-            Rule::FalseOk.broken(&about, stop.down.0, format!("{} stopped, and {what}", stop.server))
-        };
-        Vec::from_iter(damage(record, stop).into_iter().map(finding))
-    };
-    record
-        .stops
-        .iter()
-        .filter(|stop| record.answers[stop.answer].json["code"] == 0)
-        .flat_map(of_stop)
-        .collect()
+    let mut findings = Vec::new();
+    for stop in record.stops.iter().filter(|stop| !record.was_refused(stop)) {
+        for (about, what) in damage(record, stop) {
+            findings.push(Rule::FalseOk.broken(
+                &about,
+                stop.down.0,
+                format!("{} stopped, and {what}", stop.server),
+            ));
+        }
+    }
+    findings
 }
 
 pub(super) fn needless_refusals(record: &Record) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for stop in record.stops.iter().filter(|stop| damage(record, stop).is_empty()) {
+    for stop in record.stops.iter().filter(|it| record.was_refused(it) && damage(record, it).is_empty()) {
         let (json, so_far) = (&record.answers[stop.answer].json, Span(0.0, stop.down.0));
+        let was_on = |asset: &str, effects| record.had_replica_on(asset, effects, so_far);
+        let has_emptied_store =
+            record.losses.iter().any(|it| family(&it.stream) == "IDLE" && was_on(&it.stream, &[DataLost]));
         // These are the precautions in docs/restarting.md.
         let is_precaution = |entry: &&Value| {
-            let name = asset_name(entry);
-            let has_emptied_store = record.losses.iter().any(|it| {
-                it.stream.starts_with("IDLE") && record.had_replica_on(&it.stream, &[DataLost], so_far)
-            });
             entry["may_have_holes"] == true
                 || (entry["loses_messages"] == true && has_emptied_store)
-                || (entry["broken"] == true && record.had_replica_on(&name, &[DataLost, WritesFail], so_far))
+                || (entry["broken"] == true && was_on(&asset_name(entry), &[DataLost, WritesFail]))
         };
-        let entries = || {
-            // The job's stream can block a single answer, while it is being created.
-            each(&json["blocking"]).chain(each(&json["changing"])).filter(|it| it["stream"] != "TEMP")
-        };
-        let about = match entries().find(|entry| !is_precaution(entry)) {
-            _ if json["code"] == 0 => continue,
-            Some(entry) if entry["loses_messages"] == true => "loses-messages",
-            Some(entry) if entry["size"].as_u64() > entry["replicas"].as_u64() => "voters",
-            Some(_) => "replicas",
-            None if entries().next().is_some() => continue,
-            None => ["alerts", "cut", "unknown"]
-                .into_iter()
-                .find(|list| json[list][0] != Value::Null)
-                .unwrap_or("meta"),
-        };
-        findings.push(Rule::NeedlessRefusal.broken(
-            about,
-            stop.down.0,
-            format!("{}: {}", stop.server, json["summary"]),
-        ));
+        // The job's stream can block any single answer, while it is being created.
+        let entries =
+            each(&json["blocking"]).chain(each(&json["changing"])).filter(|it| it["stream"] != "TEMP");
+        let (precautions, others): (Vec<_>, Vec<_>) = entries.partition(is_precaution);
+        let lists = ["alerts", "cut", "unknown"].into_iter().filter(|list| !json[list][0].is_null());
+        let reason = others.iter().map(|it| text(&it["stream"])).map(family).chain(lists).next();
+        if let Some(about) = reason.or(precautions.is_empty().then_some("meta")) {
+            findings.push(Rule::NeedlessRefusal.broken(about, stop.down.0, json["summary"].to_string()));
+        }
     }
     findings
 }

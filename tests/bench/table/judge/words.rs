@@ -1,14 +1,14 @@
 //! The rules about what metawatch claims: true words and true resolutions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Finding, GONE, IMPAIRED, OFFLINE, Rule, SHORTLY, asset_name, text};
 use crate::table::each;
 use crate::table::record::Effect::*;
 use crate::table::record::{
-    API, Effect, FOREVER, Record, Span, TIMED_ALERT_MAX, Touch, is_timed, still_firing, stream_of,
+    API, Answer, Effect, FOREVER, Record, Span, TIMED_ALERT_MAX, is_timed, still_firing, stream_of,
 };
 
 /// How long a claim may lag behind a change. It covers a few polls and the server's start.
@@ -61,42 +61,42 @@ pub(super) fn false_causes(record: &Record) -> Vec<Finding> {
 
 /// Checks the "Down" list of each event and of each answer from `impact`.
 pub(super) fn false_impacts(record: &Record) -> Vec<Finding> {
-    let mut findings = Vec::new();
     let events =
         record.events.iter().filter(|(_, it)| it["state"] == "firing" && it["local_impact"].is_null());
-    let of_event = |event: &Value| {
-        each(&event["impact"]["worst"]).filter(|it| it["state"] == "unavailable").map(asset_name).collect()
-    };
-    let mut lists: Vec<(f64, BTreeSet<String>)> = events.map(|(at, event)| (*at, of_event(event))).collect();
-    for answer in record.answers.iter().filter(|answer| answer.server.is_none()) {
-        let (at, listed) =
-            (answer.span.1, BTreeSet::from_iter(each(&answer.json["unavailable"]).map(asset_name)));
-        let is_omitted = |name: &&String| {
-            let span = Span(at - SHORTLY, at + 5.0);
-            !name.starts_with(API) && !listed.contains(*name) && !each(&answer.json["lost"]).any(|it| it["stream"] == stream_of(name)) && record.was_down(name, span) && !record.was(stream_of(name), &[Edited], span)
-                // A consumer is judged by its own replicas, although it cannot deliver without its stream.
-                && (!name.contains('/') || !record.has_failed(stream_of(name), span, 0.0))
-                // The manual promises no complete list while writes fail or hang.
-                && !record.had_replica_on(name, &[WritesFail, DiskHung], span)
-        };
-        for name in record.assets.keys().filter(|_| answer.json["complete"] == true).filter(is_omitted) {
-            findings.push(Rule::FalseWords.broken(
-                "not-down",
-                at,
-                format!("`impact` omits {name}, which was down"),
-            ));
-        }
-        lists.push((at, listed));
-    }
-    for (at, names) in lists {
+    let answers = record.answers.iter().map(|answer| (answer.span.1, &answer.json["unavailable"]));
+    let mut findings = Vec::new();
+    for (at, list) in events.map(|(at, event)| (*at, &event["impact"]["worst"])).chain(answers) {
         let around = Span(at - LAG, at + LAG);
-        for name in names.iter().filter(|name| record.assets.contains_key(*name)) {
+        for name in each(list).filter(|entry| entry["state"] == "unavailable").map(asset_name) {
+            let Some(asset) = record.assets.get(&name) else { continue };
             // A stream that the application only reads may well be unable to store a message.
-            let is_untested = !record.assets[name].is_written;
-            let is_excused = (is_untested && record.had_replica_on(name, &IMPAIRED, around))
-                || record.was(stream_of(name), &[Edited], around);
-            if !record.has_failed(name, around, 0.0) && !is_excused {
+            let is_untested = !asset.is_written && record.had_replica_on(&name, &IMPAIRED, around);
+            let is_edited = record.was(stream_of(&name), &[Edited], around);
+            if !record.has_failed(&name, around, 0.0) && !is_untested && !is_edited {
                 findings.push(Rule::FalseWords.broken("down", at, format!("{name} worked")));
+            }
+        }
+    }
+    findings
+}
+
+/// Checks that `impact` lists what has been down for a while, whenever it calls its list complete.
+pub(super) fn omitted_impacts(record: &Record) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for Answer { span: Span(_, at), json, .. } in
+        record.answers.iter().filter(|it| it.json["complete"] == true)
+    {
+        let span = Span(at - SHORTLY, at + 5.0);
+        for name in record.assets.keys().filter(|it| !it.starts_with(API) && record.was_down(it, span)) {
+            let stream = stream_of(name);
+            let is_listed = each(&json["unavailable"]).any(|it| asset_name(it) == *name)
+                || each(&json["lost"]).any(|it| it["stream"] == stream);
+            // A consumer is listed for its own replicas, although it cannot deliver without its stream either.
+            let is_secondary = stream != name && record.has_failed(stream, span, LAG);
+            // The manual promises no complete list while writes fail or hang.
+            let is_hidden = record.had_replica_on(name, &[WritesFail, DiskHung], span);
+            if !is_listed && !is_secondary && !is_hidden && !record.was(stream, &[Edited], span) {
+                findings.push(Rule::FalseWords.broken("not-down", *at, format!("`impact` omits {name}")));
             }
         }
     }
@@ -106,37 +106,25 @@ pub(super) fn false_impacts(record: &Record) -> Vec<Finding> {
 /// Checks the reasons that `ok-to-stop` gives for a refusal.
 pub(super) fn false_reasons(record: &Record) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for answer in record.answers.iter().filter(|answer| answer.server.is_some()) {
-        let (at, json, so_far) = (answer.span.1, &answer.json, Span(0.0, answer.span.1));
-        let mut add = |about, details| findings.push(Rule::FalseWords.broken(about, at, details));
+    for Answer { server, span, json } in &record.answers {
+        let (lately, so_far) = (Span(span.0 - SHORTLY, span.1), Span(0.0, span.1));
+        let mut add = |about, details| findings.push(Rule::FalseWords.broken(about, span.1, details));
         for ends in each(&json["cut"]).map(|cut| Vec::from_iter(each(&cut["between"]).map(text))) {
-            if !ends.iter().any(|end| record.was(end, &IMPAIRED, Span(answer.span.0 - SHORTLY, at))) {
+            if !ends.iter().any(|end| record.was(end, &IMPAIRED, lately)) {
                 add("cut", format!("{ends:?} reached each other"));
             }
         }
-        let is_store_suspect = |server: &String| {
-            record.was(server, &[DataLost, WritesFail], so_far)
-                || record.was(server, &[Removed], so_far) && answer.server.as_ref() == Some(server)
-        };
-        let at_risk = each(&json["blocking"]).filter(|it| it["loses_messages"] == true).map(asset_name);
-        for name in at_risk.filter(|name| record.assets.get(name).is_some_and(|asset| !asset.in_memory)) {
-            if !record.servers.keys().any(is_store_suspect) {
+        let is_any_store_suspect = server.iter().any(|it| record.was(it, &[Removed], so_far))
+            || record.servers.keys().any(|it| record.was(it, &[DataLost, WritesFail], so_far));
+        for (entry, name) in each(&json["blocking"]).map(|entry| (entry, asset_name(entry))) {
+            let Some(asset) = record.assets.get(&name) else { continue };
+            if entry["loses_messages"] == true && !asset.in_memory && !is_any_store_suspect {
                 add("loses-messages", format!("{name} would lose nothing, because no store was touched"));
             }
-        }
-        for name in each(&json["blocking"]).filter(|it| it["broken"] == true).map(asset_name) {
-            let is_harmful =
-                |it: &&Touch| ![Absent, Stopped, WatcherDown, ForwarderDown].contains(&it.effect);
-            let mut touched = record
-                .touches
-                .iter()
-                .filter(|it| it.span.0 < at)
-                .filter(is_harmful)
-                .flat_map(|it| &it.subjects);
-            let is_touched =
-                touched.any(|it| it == stream_of(&name) || record.holders(&name, so_far).contains(&**it));
-            if record.assets.contains_key(&name) && !is_touched && !record.has_failed(&name, answer.span, 0.0)
-            {
+            let faults = Vec::from_iter(IMPAIRED.into_iter().filter(|it| *it != Stopped).chain([DataLost]));
+            let is_touched = record.had_replica_on(&name, &faults, so_far)
+                || record.was(stream_of(&name), &[Edited], so_far);
+            if entry["broken"] == true && !is_touched && !record.has_failed(&name, *span, 0.0) {
                 add("broken", format!("nothing had harmed {name}"));
             }
         }
@@ -175,18 +163,18 @@ pub(super) fn false_resolutions(record: &Record) -> Vec<Finding> {
             findings.push(Rule::FalseResolution.broken(check, *at, "its fault lasted".to_owned()));
         }
     }
-    let events =
-        still_firing(record.events.iter().map(|(_, event)| event)).map(|event| event["check"].clone());
-    let pages = record.pages.iter().filter(|page| page.span.1 == FOREVER).map(|page| json!(page.check));
-    for check in events.chain(pages).filter(|_| record.aborted.is_none()) {
-        let latest = record
-            .events
-            .iter()
-            .rfind(|(_, it)| it["check"] == check && it["reason"] != "reminder")
-            .map_or(0.0, |(at, _)| *at);
-        if !is_timed(&check) || record.end > latest + TIMED_ALERT_MAX {
-            findings.push(Rule::FalseResolution.broken("stuck", record.end, format!("{check} stays open")));
-        }
-    }
     findings
+}
+
+pub(super) fn stuck_alerts(record: &Record) -> Vec<Finding> {
+    let events = still_firing(record.events.iter().map(|(_, event)| event)).map(|it| text(&it["check"]));
+    let pages = record.pages.iter().filter(|page| page.span.1 == FOREVER).map(|page| &*page.check);
+    let is_waiting = |check: &str| {
+        let mut news =
+            record.events.iter().filter(|(_, it)| it["check"] == check && it["reason"] != "reminder");
+        is_timed(&check.into()) && news.any(|(at, _)| record.end < at + TIMED_ALERT_MAX)
+    };
+    let stuck = events.chain(pages).filter(|check| record.aborted.is_none() && !is_waiting(check));
+    let details = || "it outlasts the repair".to_owned();
+    stuck.map(|it| Rule::FalseResolution.broken(&format!("open-{it}"), record.end, details())).collect()
 }
