@@ -18,6 +18,7 @@ use super::layout::Server;
 use super::pause;
 use super::record::{API, Asset, Recorder, Span};
 use super::streams::Stream;
+use super::system::ensure;
 use crate::cluster::application::Application;
 use crate::cluster::background::Background;
 use crate::network::hosts::address;
@@ -148,7 +149,7 @@ impl Workload {
         let subject =
             format!("{stream}.{}", if stream == "KV_BUCKET" && !is_overwritten { number } else { 0 });
         let ack = request(client, &subject, format!("{number:100}")).await;
-        let Some(sequence) = ack.and_then(|ack| ack["seq"].as_u64()) else { return false };
+        let Some(sequence) = ack.unwrap_or_default()["seq"].as_u64() else { return false };
         let mut log = self.log(stream);
         log.consumed.extend(is_overwritten.then_some(number));
         log.add(sequence, number, Span(sent, self.recorder.now()), &mut self.recorder.get());
@@ -191,16 +192,15 @@ impl Workload {
             let sent = self.recorder.now();
             let is_audited = || !self.unaudited.lock().is_ok_and(|names| names.contains(name));
             let was_audited = is_audited();
-            let info = request(client, &subject, r#"{"deleted_details": true}"#.to_owned()).await;
-            let info = info.filter(|info| info["cluster"]["leader"].is_string());
+            let reply = request(client, &subject, r#"{"deleted_details": true}"#.to_owned()).await;
+            let is_deleted =
+                reply.as_ref().is_err_and(|error| error.to_string().contains("stream not found"));
+            let info = reply.unwrap_or_default();
+            let has_leader = info["cluster"]["leader"].is_string();
             if !stream.is_busy {
-                self.note(name, &server.name, sent, info.is_some());
+                self.note(name, &server.name, sent, has_leader);
             }
-            let Some(info) = info else {
-                self.tick(PUBLISH_EVERY).await;
-                continue;
-            };
-            if was_audited && is_audited() {
+            if (has_leader || is_deleted) && was_audited && is_audited() {
                 self.log(name).audit(
                     &info["state"],
                     Span(sent, self.recorder.now()),
@@ -211,12 +211,12 @@ impl Workload {
                 info["cluster"]["replicas"].as_array().into_iter().flatten().map(|it| &it["name"]);
             let holders = followers.chain([&info["cluster"]["leader"]]).filter_map(Value::as_str);
             let holders: BTreeSet<String> = holders.map(str::to_owned).collect();
-            if let Some(asset) = self.recorder.get().assets.get_mut(name)
+            if let Some(asset) = self.recorder.get().assets.get_mut(name).filter(|_| has_leader)
                 && asset.holders.last().is_none_or(|(_, last)| *last != holders)
             {
                 asset.holders.push((sent, holders));
             }
-            self.tick(AUDIT_EVERY).await;
+            self.tick(if has_leader || is_deleted { AUDIT_EVERY } else { 1.0 }).await;
         }
     }
 
@@ -243,7 +243,7 @@ impl Workload {
         loop {
             let sent = self.recorder.now();
             let names = request(&client, "$JS.API.STREAM.NAMES", String::new()).await;
-            self.note(&format!("{API}{}", server.domain), &server.name, sent, names.is_some());
+            self.note(&format!("{API}{}", server.domain), &server.name, sent, names.is_ok());
             self.tick(PULL_EVERY).await;
         }
     }
@@ -269,9 +269,9 @@ impl Workload {
             json!({"name": "TEMP", "num_replicas": 3, "placement": {"cluster": home.site}}).to_string();
         for (_, client) in self.clients_in(home.domain).cycle() {
             if !self.is_job_paused.load(Relaxed) {
-                request(client, "$JS.API.STREAM.DELETE.TEMP", String::new()).await;
-                request(client, "$JS.API.STREAM.CREATE.TEMP", config.clone()).await;
-                request(client, "TEMP", "a message".to_owned()).await;
+                request(client, "$JS.API.STREAM.DELETE.TEMP", String::new()).await.ok();
+                request(client, "$JS.API.STREAM.CREATE.TEMP", config.clone()).await.ok();
+                request(client, "TEMP", "a message".to_owned()).await.ok();
             }
             self.tick(AUDIT_EVERY).await;
         }
@@ -283,9 +283,9 @@ fn is_connected(client: &Client) -> bool {
 }
 
 /// Sends a request, unless the client is disconnected and would queue it.
-async fn request(client: &Application, subject: &str, payload: String) -> Option<Value> {
-    is_connected(&client.0).then_some(())?;
-    client.request(subject, payload, TIMEOUT).await.ok()
+async fn request(client: &Application, subject: &str, payload: String) -> io::Result<Value> {
+    ensure(is_connected(&client.0), "disconnected")?;
+    client.request(subject, payload, TIMEOUT).await
 }
 
 fn number_in(message: &Message) -> Option<u64> {

@@ -10,7 +10,7 @@ use super::gate::hold;
 use super::operations::{protecting_interest, scale_to, start_spare};
 use super::pause;
 use super::record::Effect;
-use super::streams::busy_on;
+use super::streams::Stream;
 use super::system::{Begun, System, ensure, shell};
 
 /// Long enough for an outage of 90 seconds, and for the servers to close a silent route.
@@ -149,7 +149,10 @@ pub(super) async fn lose_block(system: &System, servers: &[String]) -> io::Resul
 
 /// Zeroes the state file of an R1 consumer during a crash, and later creates the consumer again.
 pub(super) async fn damage_consumer(system: &System, servers: &[String]) -> io::Result<()> {
-    let stream = system.streams.iter().find(|it| it.name == busy_on(&servers[0])).expect("a known stream");
+    let is_there = |it: &&Stream| system.store(&servers[0]).join("APP/streams").join(&it.name).exists();
+    let mut streams = system.streams.iter().filter(|it| it.is_busy && it.replicas == 1);
+    // The other step of a pair may have moved the server's stream away.
+    let Some(stream) = streams.find(is_there) else { return Ok(()) };
     let crashed = system.take_down(Effect::Crashed, servers, "KILL").await?;
     in_stores(system, servers, &format!(r#"shred -n0 -zx "$1/APP/streams/{}/obs/all/o.dat""#, stream.name))
         .await?;
@@ -213,7 +216,7 @@ pub(super) async fn limit(system: &System, servers: &[String], low: &str, usual:
 pub(super) async fn hang_disk(system: &System, servers: &[String], seconds: f64) -> io::Result<()> {
     system.workload.is_job_paused.store(true, Relaxed);
     // In its first minute, a server also writes for its orphan check and its first meta snapshot.
-    pause(25.0).await;
+    pause(35.0).await;
     let set_frozen = |frozen| servers.iter().all(|it| system.with_disk(it, |disk| disk.set_frozen(frozen)));
     let hung = system.begin(Effect::DiskHung, servers).await?;
     ensure(set_frozen(true), "cannot freeze a disk")?;

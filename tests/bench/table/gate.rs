@@ -8,6 +8,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde_json::Value;
 
+use super::faults::LONG;
 use super::record::{Answer, Effect, Span, Stop, TIMED_ALERT_MAX, is_timed};
 use super::system::{NOT_RUNNING, System, ensure};
 use super::{each, pause};
@@ -25,8 +26,8 @@ async fn ask(system: &System, server: Option<&str>, wait: u64) -> io::Result<usi
         Some(server) => format!("ok-to-stop {server} --wait={wait}s"),
         None => "impact".to_owned(),
     };
-    let (mut command, asked) =
-        (system.metawatch(OUTSIDE, &format!("{words} --format=json"))?, system.recorder.now());
+    let (asked, mut command) = (system.recorder.now(), system.metawatch(OUTSIDE, &words)?);
+    command.arg("--format=json");
     let output = command.stdout(Stdio::piped()).spawn()?.wait_with_output().await?;
     let mut json: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     json["code"] = output.status.code().into();
@@ -66,9 +67,9 @@ async fn first_ok(
 }
 
 /// Stops a server and reboots its host. It stays down until the replicated streams work without it, or for
-/// longer than any election takes.
-async fn stop(system: &System, server: &str, answer: usize) -> io::Result<()> {
-    let Ok(_turn) = system.stopping.try_lock() else { return Ok(()) };
+/// longer than any election takes. Returns `false` if another stop is under way, which outdates the answer.
+async fn stop(system: &System, server: &str, answer: usize) -> io::Result<bool> {
+    let Ok(_turn) = system.stopping.try_lock() else { return Ok(false) };
     let was_free = system.claimed.borrow_mut().insert(server.to_owned());
     let signal = if system.recorder.get().stops.len().is_multiple_of(2) { "USR2" } else { "TERM" };
     let stopped = system.take_down(Effect::Stopped, &[server.to_owned()], signal).await?;
@@ -81,7 +82,7 @@ async fn stop(system: &System, server: &str, answer: usize) -> io::Result<()> {
     let down = Span(exited, system.recorder.now());
     system.recorder.get().stops.push(Stop { server: server.to_owned(), answer, down });
     system.claimed.borrow_mut().retain(|name| name != server || !was_free);
-    system.end(stopped).await
+    system.end(stopped).await.map(|()| true)
 }
 
 fn members(system: &System) -> Vec<String> {
@@ -94,9 +95,7 @@ pub(super) async fn during_script(system: &System) -> io::Result<()> {
     let (mut stopped, is_over) = (BTreeSet::new(), || system.recorder.get().repaired_at.is_some());
     while !is_over() {
         if system.is_asking.get() {
-            let is_free = |it: &str| {
-                system.is_asking.get() && !stopped.contains(it) && !system.claimed.borrow().contains(it)
-            };
+            let is_free = |it: &str| !stopped.contains(it) && !system.claimed.borrow().contains(it);
             let round = async {
                 ask(system, None, 0).await?;
                 let found = first_ok(system, &members(system), 15, is_free).await?;
@@ -106,8 +105,7 @@ pub(super) async fn during_script(system: &System) -> io::Result<()> {
             let found =
                 tokio::select! { found = round => found?, _ = system.wait_until(3_600.0, is_over) => None };
             if let Some((server, answer)) = found {
-                stop(system, &server, answer).await?;
-                stopped.insert(server);
+                stopped.extend(stop(system, &server, answer).await?.then_some(server));
             }
         }
         pause(0.25).await;
@@ -115,19 +113,15 @@ pub(super) async fn during_script(system: &System) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets a fault last, and then obeys an OK for one of the faulty servers, before the manual's repair.
+/// Lets a fault last. If it lasts long, an OK for one of the faulty servers is obeyed before the repair.
 pub(super) async fn hold(system: &System, faulty: &[String], seconds: f64) -> io::Result<()> {
     system.is_asking.set(true);
     pause(seconds).await;
-    let running = Vec::from_iter(faulty.iter().filter(|it| !system.is(it, &NOT_RUNNING)).cloned());
-    let may_stop = !running.iter().any(|it| system.is(it, &[Effect::Frozen, Effect::DiskHung]));
-    if may_stop
-        && seconds > 60.0
-        && let Some((server, answer)) = first_ok(system, &running, 0, |_| true).await?
-    {
-        stop(system, &server, answer).await?;
+    let running = faulty.iter().filter(|it| seconds >= LONG && !system.is(it, &NOT_RUNNING)).cloned();
+    match first_ok(system, &Vec::from_iter(running), 0, |_| true).await? {
+        Some((server, answer)) => stop(system, &server, answer).await.map(drop),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Restarts every server once, in the order and as fast as `ok-to-stop` allows. If it keeps refusing them all,
@@ -135,28 +129,25 @@ pub(super) async fn hold(system: &System, faulty: &[String], seconds: f64) -> io
 pub(super) async fn rolling_restart(system: &System) -> io::Result<()> {
     let (mut remaining, began) = (members(system), system.recorder.now());
     let mut refused_since = began;
-    while !remaining.is_empty() {
+    while let Some(next) = remaining.first().cloned() {
         let found = first_ok(system, &remaining, 10, |it| !system.claimed.borrow().contains(it)).await?;
-        let now = system.recorder.now();
-        let last =
-            system.recorder.get().answers.iter().rposition(|it| it.server.as_ref() == remaining.first());
+        let last = system.recorder.get().answers.iter().rposition(|it| it.server.as_ref() == Some(&next));
+        let (last, now) = (last.unwrap_or_default(), system.recorder.now());
+        let is_waiting =
+            each(&system.recorder.get().answers[last].json["alerts"]).any(|it| is_timed(&it["check"]));
         if let Some((server, answer)) = found {
-            let stops = system.recorder.get().stops.len();
-            stop(system, &server, answer).await?;
-            remaining.retain(|name| *name != server || system.recorder.get().stops.len() == stops);
+            if stop(system, &server, answer).await? {
+                remaining.retain(|name| *name != server);
+            }
             refused_since = system.recorder.now();
-        } else if now < began + TIMED_ALERT_MAX
-            && last.is_some_and(|last| {
-                each(&system.recorder.get().answers[last].json["alerts"]).any(|it| is_timed(&it["check"]))
-            })
-        {
-            pause(30.0).await;
+        } else if (is_waiting && now < began + TIMED_ALERT_MAX) || !system.claimed.borrow().is_empty() {
+            pause(15.0).await;
             refused_since = now;
-        } else if let Some(answer) = last.filter(|_| now > refused_since + REFUSAL_MAX) {
-            return stop(system, &remaining[0], answer).await;
-        } else {
-            pause(1.0).await;
+        } else if now > refused_since + REFUSAL_MAX {
+            return stop(system, &next, last).await.map(drop);
         }
+        remaining.retain(|name| !system.is(name, &[Effect::Absent]));
+        pause(if refused_since < now { 1.0 } else { 0.0 }).await;
     }
     Ok(())
 }

@@ -33,8 +33,9 @@ pub(super) enum Rule {
     FalseResolution,
     FalseOk,
     NeedlessRefusal,
-    /// Messages were lost although the faults left most replicas intact, so a repair or a server is to blame.
-    NeedlessLoss,
+    /// The application does not recover, or lost messages that the faults had left intact. The manual's repair
+    /// or the server is to blame.
+    FailedRepair,
 }
 
 pub(super) struct Finding {
@@ -70,7 +71,7 @@ pub(super) fn judge(record: &Record) -> Vec<Finding> {
         words::stuck_alerts,
         stops::false_oks,
         stops::needless_refusals,
-        stops::needless_losses,
+        stops::failed_repairs,
     ];
     rules.iter().flat_map(|rule| rule(record)).collect()
 }
@@ -84,9 +85,13 @@ fn asset_name(entry: &Value) -> String {
     Vec::from_iter(["stream", "consumer"].iter().filter_map(|part| entry[part].as_str())).join("/")
 }
 
-/// Returns an asset's name without the server's, so that `known.txt` holds for any server.
-fn family(asset: &str) -> &str {
-    if asset.contains('/') { "consumer" } else { asset.split('_').next().unwrap_or(asset) }
+/// Returns the kind of an asset, so that `known.txt` holds whichever of them a fault happens to hit.
+fn family(asset: &str) -> &'static str {
+    match asset.split('_').next() {
+        _ if asset.contains('/') => "consumer",
+        Some("BUSY" | "IDLE") => "R1",
+        _ => "replicated",
+    }
 }
 
 impl Record {
@@ -115,6 +120,13 @@ impl Record {
     /// Whether the predicate holds for so many of a domain's peers that the rest have no quorum.
     fn for_most(&self, domain: &str, at: f64, predicate: impl Fn(&str) -> bool) -> bool {
         2 * self.peers(domain, at).filter(|peer| predicate(peer)).count() >= self.peers(domain, at).count()
+    }
+
+    /// Returns the assets that still fail at the end of a row that was not aborted.
+    fn unrepaired(&self) -> impl Iterator<Item = &String> {
+        self.assets
+            .keys()
+            .filter(|it| self.aborted.is_none() && self.has_failed(it, Span(self.end - 5.0, self.end), 60.0))
     }
 
     fn was_refused(&self, stop: &Stop) -> bool {

@@ -23,7 +23,7 @@ pub(super) enum Kind {
 }
 
 /// The servers of the home site that a step works on, by their role in the meta group.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Target {
     /// The step works on a follower's streams, if any, so every server may be stopped meanwhile.
     Nobody,

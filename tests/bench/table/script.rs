@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::SystemTime;
+use std::time::Instant;
 
 use futures_util::future::try_join_all;
 use serde_json::json;
@@ -106,31 +106,36 @@ async fn play(system: &System, row: &Row) -> io::Result<()> {
     }
     // The last stop's losses take a few audits to confirm, and a page for them may follow.
     pause(15.0).await;
-    let is_calm = || {
-        !system.receivers.have_open_pages()
-            && still_firing(system.receivers.events().iter()).all(|it| is_timed(&it["check"]))
-    };
-    system.wait_until(RESOLVE_WITHIN, is_calm).await;
-    ensure(works, &format!("the repair has failed for {:?}", system.failing(now, true)))
+    let is_calm = || still_firing(system.receivers.events().iter()).all(|it| is_timed(&it["check"]));
+    system.wait_until(RESOLVE_WITHIN, || !system.receivers.have_open_pages() && is_calm()).await;
+    // Every row stops a server, so silence would mean that the rules had nothing to judge.
+    ensure(!system.receivers.events().is_empty(), "the receivers have got no event")
 }
 
-async fn take_step(system: &System, step: &Step, follower: usize) -> io::Result<()> {
-    let (leader, mut servers) =
-        (system.meta_leader().await, Vec::from_iter(system.home().iter().map(|it| it.name.clone())));
-    servers.retain(|name| system.servers.iter().any(|it| it.name == *name && !it.is_spare));
+/// Returns the servers for a step. `follower` chooses between the two followers.
+async fn choose(system: &System, target: Target, follower: usize) -> Vec<String> {
+    let leader = system.meta_leader().await;
+    let mut servers =
+        Vec::from_iter(system.home().iter().filter(|it| !it.is_spare).map(|it| it.name.clone()));
     servers.sort_by_key(|name| Some(name) != leader.as_ref());
     servers[1..].reverse();
     servers[1..].rotate_left(follower);
-    let (servers, are_claimed) = match step.target {
-        Target::Nobody => (&servers[1..2], false),
-        Target::Follower => (&servers[1..2], true),
-        Target::Leader => (&servers[..1], true),
-        Target::Followers => (&servers[1..], true),
-        Target::LeaderAndFollower => (&servers[..2], true),
-        Target::All => (&servers[..], true),
-    };
-    let claim = if are_claimed { servers } else { &[] };
-    system.wait_until(FOREVER, || claim.iter().all(|name| !system.claimed.borrow().contains(name))).await;
+    match target {
+        Target::Nobody | Target::Follower => servers[1..2].to_vec(),
+        Target::Leader => servers[..1].to_vec(),
+        Target::Followers => servers[1..].to_vec(),
+        Target::LeaderAndFollower => servers[..2].to_vec(),
+        Target::All => servers,
+    }
+}
+
+async fn take_step(system: &System, step: &Step, follower: usize) -> io::Result<()> {
+    let mut chosen = choose(system, step.target, follower).await;
+    while step.target != Target::Nobody && chosen.iter().any(|it| system.claimed.borrow().contains(it)) {
+        pause(1.0).await;
+        chosen = choose(system, step.target, follower).await;
+    }
+    let (servers, claim) = (&chosen, if step.target == Target::Nobody { &[][..] } else { &chosen });
     system.claimed.borrow_mut().extend(claim.iter().cloned());
     if step.kind == Kind::Twice {
         (step.run)(system, servers).await?;
@@ -145,18 +150,16 @@ async fn take_step(system: &System, step: &Step, follower: usize) -> io::Result<
 
 /// Completes the record with what the receivers got.
 fn collect(system: &System) {
-    let (recorder, events, (pages, _)) =
-        (&system.recorder, system.receivers.events(), system.receivers.take());
-    let (record, seconds) =
-        (&mut *recorder.get(), |at: std::time::Instant| (at - recorder.began.0).as_secs_f64());
+    let (recorder, (pages, _)) = (&system.recorder, system.receivers.take());
+    let (record, seconds) = (&mut *recorder.get(), |at: Instant| (at - recorder.began.0).as_secs_f64());
     record.end = recorder.now();
     for page in pages.into_iter().filter(|page| page.is_critical && page.pager != "webhook") {
         let span = Span(seconds(page.at), page.resolved_at.map_or(FOREVER, seconds));
         record.pages.push(Page { receiver: page.pager.to_owned(), check: page.check, peer: page.peer, span });
     }
-    for event in events {
+    for event in system.receivers.events() {
         let at = event["timestamp"].as_str().and_then(|text| humantime::parse_rfc3339(text).ok());
-        let at = at.and_then(|at: SystemTime| at.duration_since(recorder.began.1).ok());
+        let at = at.and_then(|at| at.duration_since(recorder.began.1).ok());
         record.events.extend(at.map(|at| (at.as_secs_f64(), event)));
     }
 }

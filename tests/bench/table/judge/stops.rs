@@ -1,8 +1,8 @@
-//! The rules about `ok-to-stop`: no false OK and no needless refusal.
+//! The rules about `ok-to-stop`: no false OK and no needless refusal. Damage that no stop explains is a failed repair.
 
 use serde_json::Value;
 
-use super::{Finding, IMPAIRED, Rule, asset_name, family, text};
+use super::{Finding, IMPAIRED, Rule, asset_name, family};
 use crate::table::each;
 use crate::table::gate::BLIND_FOR;
 use crate::table::record::Effect::*;
@@ -12,7 +12,7 @@ use crate::table::record::{Effect, Loss, Record, Span, Stop, stream_of};
 const ELECTION_MAX: f64 = 20.0;
 
 /// Returns what a stop has broken, as a family of assets and a description.
-fn damage(record: &Record, stop: &Stop) -> Vec<(String, String)> {
+fn damage(record: &Record, stop: &Stop) -> Vec<(&'static str, String)> {
     let (answered, mut damage) = (record.answers[stop.answer].span.1, Vec::new());
     // No answer can foresee a fault or an operation that the script begins during the stop.
     let began_meanwhile = |subject: &str, effects: &[Effect]| {
@@ -29,16 +29,13 @@ fn damage(record: &Record, stop: &Stop) -> Vec<(String, String)> {
             && record.was_down(name, stopped)
             && !began_meanwhile(stream_of(name), &[Edited])
         {
-            damage.push(("quorum".to_owned(), format!("{name} lost its quorum")));
+            damage.push(("quorum", format!("{name} lost its quorum")));
         }
     }
     for loss in
         record.losses.iter().filter(|it| is_during(record, it, stop) && !is_explained_by_faults(record, it))
     {
-        damage.push((
-            family(&loss.stream).to_owned(),
-            format!("{} lost {} messages", loss.stream, loss.messages),
-        ));
+        damage.push((family(&loss.stream), format!("{} lost {} messages", loss.stream, loss.messages)));
     }
     damage
 }
@@ -51,13 +48,14 @@ fn is_during(record: &Record, loss: &Loss, stop: &Stop) -> bool {
     overlaps(stop) && is_likeliest && record.holders(&loss.stream, loss.span).contains(&*stop.server)
 }
 
-pub(super) fn needless_losses(record: &Record) -> Vec<Finding> {
+pub(super) fn failed_repairs(record: &Record) -> Vec<Finding> {
     let is_blamed_on_stop =
         |loss| record.stops.iter().any(|it| is_during(record, loss, it) && !damage(record, it).is_empty());
     let losses =
         record.losses.iter().filter(|it| !is_explained_by_faults(record, it) && !is_blamed_on_stop(it));
-    let details = |loss: &Loss| format!("{} lost {} messages", loss.stream, loss.messages);
-    losses.map(|it| Rule::NeedlessLoss.broken(family(&it.stream), it.span.1, details(it))).collect()
+    let lost = losses.map(|it| ("loss", it.span.1, format!("{} lost {} messages", it.stream, it.messages)));
+    let down = record.unrepaired().map(|name| ("outage", record.end, format!("{name} still fails")));
+    lost.chain(down).map(|(about, at, details)| Rule::FailedRepair.broken(about, at, details)).collect()
 }
 
 /// Whether the script had destroyed most replicas, so that the messages were lost whatever anyone stopped.
@@ -94,7 +92,7 @@ pub(super) fn needless_refusals(record: &Record) -> Vec<Finding> {
         let (json, so_far) = (&record.answers[stop.answer].json, Span(0.0, stop.down.0));
         let was_on = |asset: &str, effects| record.had_replica_on(asset, effects, so_far);
         let has_emptied_store =
-            record.losses.iter().any(|it| family(&it.stream) == "IDLE" && was_on(&it.stream, &[DataLost]));
+            record.losses.iter().any(|it| it.stream.starts_with("IDLE") && was_on(&it.stream, &[DataLost]));
         // These are the precautions in docs/restarting.md.
         let is_precaution = |entry: &&Value| {
             entry["may_have_holes"] == true
@@ -106,7 +104,7 @@ pub(super) fn needless_refusals(record: &Record) -> Vec<Finding> {
             each(&json["blocking"]).chain(each(&json["changing"])).filter(|it| it["stream"] != "TEMP");
         let (precautions, others): (Vec<_>, Vec<_>) = entries.partition(is_precaution);
         let lists = ["alerts", "cut", "unknown"].into_iter().filter(|list| !json[list][0].is_null());
-        let reason = others.iter().map(|it| text(&it["stream"])).map(family).chain(lists).next();
+        let reason = others.into_iter().map(|it| family(&asset_name(it))).chain(lists).next();
         if let Some(about) = reason.or(precautions.is_empty().then_some("meta")) {
             findings.push(Rule::NeedlessRefusal.broken(about, stop.down.0, json["summary"].to_string()));
         }

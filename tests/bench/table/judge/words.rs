@@ -23,7 +23,7 @@ fn effects_behind(cause: &str) -> Option<&'static [Effect]> {
             &IMPAIRED
         }
         "frozen_or_partitioned" => &[Frozen, Dead, Partitioned, RouteDead, DiskHung, WrongPassword],
-        "partly_cut_off" | "hidden_from_us" => &[Partitioned, RouteDead, WrongPassword, WritesFail],
+        "partly_cut_off" | "hidden_from_us" => &[Partitioned, RouteDead, WrongPassword, WritesFail, DiskHung],
         "monitoring_stuck" | "pending_high" => &[DiskHung],
         "jetstream_disabled" => &[WritesFail, Removed],
         "unlisted" | "replaced" => &[Removed],
@@ -63,7 +63,13 @@ pub(super) fn false_causes(record: &Record) -> Vec<Finding> {
 pub(super) fn false_impacts(record: &Record) -> Vec<Finding> {
     let events =
         record.events.iter().filter(|(_, it)| it["state"] == "firing" && it["local_impact"].is_null());
-    let answers = record.answers.iter().map(|answer| (answer.span.1, &answer.json["unavailable"]));
+    // Like `local_impact`, the command tells what is down on its own side of a partition.
+    let is_local = |span| record.servers.keys().any(|server| record.was(server, &[Partitioned], span));
+    let answers = record
+        .answers
+        .iter()
+        .filter(|answer| !is_local(answer.span))
+        .map(|answer| (answer.span.1, &answer.json["unavailable"]));
     let mut findings = Vec::new();
     for (at, list) in events.map(|(at, event)| (*at, &event["impact"]["worst"])).chain(answers) {
         let around = Span(at - LAG, at + LAG);
@@ -174,7 +180,8 @@ pub(super) fn stuck_alerts(record: &Record) -> Vec<Finding> {
             record.events.iter().filter(|(_, it)| it["check"] == check && it["reason"] != "reminder");
         is_timed(&check.into()) && news.any(|(at, _)| record.end < at + TIMED_ALERT_MAX)
     };
-    let stuck = events.chain(pages).filter(|check| record.aborted.is_none() && !is_waiting(check));
+    let is_repaired = record.aborted.is_none() && record.unrepaired().next().is_none();
+    let stuck = events.chain(pages).filter(|check| is_repaired && !is_waiting(check));
     let details = || "it outlasts the repair".to_owned();
     stuck.map(|it| Rule::FalseResolution.broken(&format!("open-{it}"), record.end, details())).collect()
 }
