@@ -205,7 +205,8 @@ pub(super) async fn limit(system: &System, servers: &[String], low: &str, usual:
     };
     let failing = fail_writes(system, servers).await?;
     set(low).await?;
-    hold(system, servers, LONG).await?;
+    // Streams keep working until their servers close their idle files, after 30 seconds.
+    hold(system, servers, LONG + 30.0).await?;
     set(usual).await?;
     restart(system, servers, async |_| Ok(())).await?;
     system.end(failing).await

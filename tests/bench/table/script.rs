@@ -11,7 +11,7 @@ use serde_json::json;
 use super::record::{Effect, FOREVER, Page, Record, Recorder, Span, is_timed, still_firing};
 use super::rows::{Kind, Row, Step, Target};
 use super::system::{FORWARDER, System, ensure};
-use super::{gate, pause};
+use super::{gate, is_at_least, pause};
 use crate::support::Random;
 
 /// A server looks for orphaned streams 30 seconds after it starts, so the steps begin later than that.
@@ -27,7 +27,7 @@ pub(super) async fn run(row: &Row, logs: &Path) -> Record {
         let directory = tempfile::tempdir()?;
         let system = System::new(row, &recorder, directory.path(), logs).await?;
         let result = tokio::select! {
-            result = async { set_up(&system).await?; play(&system, row).await } => result,
+            result = async { set_up(&system, row).await?; play(&system, row).await } => result,
             result = system.supervise() => result,
         };
         collect(&system);
@@ -37,7 +37,7 @@ pub(super) async fn run(row: &Row, logs: &Path) -> Record {
     Record { aborted, ..std::mem::take(&mut recorder.get()) }
 }
 
-async fn set_up(system: &System) -> io::Result<()> {
+async fn set_up(system: &System, row: &Row) -> io::Result<()> {
     let spare = Vec::from_iter(system.servers.iter().filter(|it| it.is_spare).map(|it| &it.name));
     let _until_added = system.begin(Effect::Absent, &spare).await?;
     let [first, second] = system.watchers();
@@ -54,10 +54,12 @@ async fn set_up(system: &System) -> io::Result<()> {
     }
     // The roles are the same in every row, so that a step always hits the active watcher's host or never does.
     let leader = &system.home()[0].name;
+    let can_choose = is_at_least(row.first_version(), [2, 11]);
     let elect = async |attempt: usize| {
         let leads = system.meta_leader().await.as_ref() == Some(leader);
         if !leads && attempt.is_multiple_of(3) {
-            system.request("META.LEADER.STEPDOWN", json!({"placement": {"tags": [leader]}})).await?;
+            let request = can_choose.then(|| json!({"placement": {"tags": [leader]}}));
+            system.request("META.LEADER.STEPDOWN", request.into()).await?;
         }
         ensure(leads, "the first server does not become the meta leader")
     };

@@ -15,6 +15,8 @@ const LISTED_EVERY: f64 = 23.0;
 const OUTAGE_MAX: f64 = 90.0;
 const OFFLINE_MAX: f64 = 60.0;
 const LOST_QUORUM_MAX: f64 = 15.0;
+/// The margin for the delivery of a page.
+const DELIVERY_MAX: f64 = 5.0;
 /// A disk may be frozen for this long, as for a snapshot, without a page.
 const SNAPSHOT_MAX: f64 = 25.0;
 /// How many streams an event names at most.
@@ -67,83 +69,59 @@ pub(super) fn missed_losses(record: &Record) -> Vec<Finding> {
 pub(super) fn missed_outages(record: &Record) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut require = |about: &str, what: String, span: Span, fits: &dyn Fn(&Page) -> bool| {
-        if let Some(receiver) = record.unpaged(span, |page| ABOUT_GROUP.contains(&&*page.check) || fits(page))
-        {
-            findings.push(Rule::MissedOutage.broken(
-                about,
-                span.0,
-                format!("{what}, with no page at {receiver}"),
-            ));
-        }
+        let unpaged = record.unpaged(span, |page| ABOUT_GROUP.contains(&&*page.check) || fits(page));
+        let details = unpaged.map(|receiver| format!("{what}, with no page at {receiver}"));
+        findings.extend(details.map(|details| Rule::MissedOutage.broken(about, span.0, details)));
     };
     for name in record.assets.keys() {
         for (client, failure) in record.failures(name).filter(|(_, it)| it.length() >= OUTAGE_MAX) {
+            let (holders, due) = (record.holders(name, failure), failure.0 + OUTAGE_MAX);
             // A page about an unrelated server doesn't count, and neither does one for a passing stop.
-            let is_cause = |server: &str| {
-                let is_involved = server == client
-                    || name.starts_with(API)
-                    || record.holders(name, failure).contains(server);
-                is_involved
-                    && record
-                        .periods(server, &IMPAIRED)
-                        .iter()
-                        .any(|it| it.overlaps(Span(failure.0, failure.0 + SHORTLY)) && it.length() > 30.0)
+            let is_lasting =
+                |it: &Span| it.overlaps(Span(failure.0, failure.0 + SHORTLY)) && it.length() > 30.0;
+            let is_involved = |it: &str| it == client || name.starts_with(API) || holders.contains(it);
+            let fits = |Page { check, peer, .. }: &Page| {
+                check != "META_001"
+                    || (is_involved(peer) && record.periods(peer, &IMPAIRED).iter().any(is_lasting))
             };
-            let fits = |page: &Page| match &*page.check {
-                "META_001" => is_cause(&page.peer),
-                "META_109" => record.page_names(page, name),
-                _ => true,
-            };
-            let due = failure.0 + OUTAGE_MAX;
+            let fits =
+                |page: &Page| fits(page) && (page.check != "META_109" || record.page_names(page, name));
             if !record.was_throughout(stream_of(name), &[Edited], Span(failure.0 + 10.0, due)) {
                 let what = format!("{name} failed on {client} for {:.0} s", failure.length());
-                require(family(name), what, Span(due - 5.0, due + 5.0), &fits);
+                require(family(name), what, Span(due, due + DELIVERY_MAX), &fits);
             }
         }
     }
     for server in record.servers.keys() {
         for period in record.periods(server, &OFFLINE).into_iter().filter(|it| it.length() > OFFLINE_MAX) {
             // The page must stay open, unless the server is removed.
-            for at in [period.0 + OFFLINE_MAX, period.1.min(record.end) - 1.0] {
-                if !record.was(server, &[Removed], Span(period.0, at)) {
-                    require("server", format!("{server} was offline"), Span(at, at), &|page| {
-                        page.peer == *server
-                    });
-                }
+            let moments = [period.0 + OFFLINE_MAX, period.1.min(record.end) - 1.0].into_iter();
+            for at in moments.filter(|at| !record.was(server, &[Removed], Span(period.0, *at))) {
+                require("server", format!("{server} was offline"), Span(at, at), &|it| it.peer == *server);
             }
         }
     }
     for domain in record.domains() {
-        for outage in lost_quorums(record, domain) {
-            // A page that comes a little after the end still tells someone.
-            let span = Span(outage.0, outage.1 + SHORTLY);
-            require(
-                "quorum",
-                format!("{domain} had no quorum for {:.0} s", outage.length()),
-                span,
-                &|page| page.check == "META_001" && page.span.overlaps(outage),
-            );
+        for Span(from, until) in lost_quorums(record, domain) {
+            let (what, due) = (format!("{domain} had no quorum"), Span(from, until + DELIVERY_MAX));
+            require("quorum", what, due, &|page| page.check == "META_001" && page.span.1 > until);
         }
     }
     findings
 }
 
-/// Returns the times in which most peers were down, or the API served no client, for long enough to page.
+/// Returns the start of each time in which most peers were down, or the API served no client, for long enough.
 fn lost_quorums(record: &Record, domain: &str) -> Vec<Span> {
     let api = api_of(domain);
-    let starts = record.touches.iter().map(|touch| touch.span.0).filter(|start| *start > record.warm_at);
-    let spans = starts
-        .chain(record.failures(&api).map(|(_, it)| it.0 + 1.0))
-        .map(|it| Span(it, it + LOST_QUORUM_MAX));
+    let starts =
+        record.touches.iter().map(|it| it.span.0).chain(record.failures(&api).map(|it| it.1.0 + 1.0));
     let is_lost = |span: &Span| {
-        record.for_most(domain, span.0, |peer| record.was_throughout(peer, &GONE, *span))
-            || record.was_down(&api, *span)
+        // A leader that waits for its disk still has its quorum, so the time for other outages applies.
+        let is_hung = record.servers.keys().any(|server| record.was(server, &[DiskHung], *span));
+        let is_most_gone = record.for_most(domain, span.0, |peer| record.was_throughout(peer, &GONE, *span));
+        is_most_gone || (record.was_down(&api, *span) && !is_hung)
     };
-    let until_end = |span: Span| {
-        let longer = (0..).map(|more| Span(span.0, span.1 + f64::from(more)));
-        longer.take_while(|it| it.1 < record.end && is_lost(it)).last()
-    };
-    spans.filter_map(until_end).collect()
+    starts.map(|start| Span(start, start + LOST_QUORUM_MAX)).filter(is_lost).collect()
 }
 
 pub(super) fn false_pages(record: &Record) -> Vec<Finding> {

@@ -77,7 +77,7 @@ pub(super) fn false_oks(record: &Record) -> Vec<Finding> {
     for stop in record.stops.iter().filter(|stop| !record.was_refused(stop)) {
         for (about, what) in damage(record, stop) {
             findings.push(Rule::FalseOk.broken(
-                &about,
+                about,
                 stop.down.0,
                 format!("{} stopped, and {what}", stop.server),
             ));

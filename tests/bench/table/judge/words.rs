@@ -26,9 +26,10 @@ fn effects_behind(cause: &str) -> Option<&'static [Effect]> {
         "partly_cut_off" | "hidden_from_us" => &[Partitioned, RouteDead, WrongPassword, WritesFail, DiskHung],
         "monitoring_stuck" | "pending_high" => &[DiskHung],
         "jetstream_disabled" => &[WritesFail, Removed],
-        "unlisted" | "replaced" => &[Removed],
+        "unlisted" => &[Removed],
         "restarted" => &[Crashed, Dead],
-        "unknown" => return None,
+        // `replaced` only says that another peer has joined.
+        "unknown" | "replaced" => return None,
         _ => &[],
     })
 }
@@ -78,7 +79,12 @@ pub(super) fn false_impacts(record: &Record) -> Vec<Finding> {
             // A stream that the application only reads may well be unable to store a message.
             let is_untested = !asset.is_written && record.had_replica_on(&name, &IMPAIRED, around);
             let is_edited = record.was(stream_of(&name), &[Edited], around);
-            if !record.has_failed(&name, around, 0.0) && !is_untested && !is_edited {
+            // An election can be over between two of the application's requests.
+            let is_electing = record
+                .touches
+                .iter()
+                .any(|it| OFFLINE.contains(&it.effect) && (at - 10.0..at).contains(&it.span.0));
+            if !record.has_failed(&name, around, 0.0) && !is_untested && !is_edited && !is_electing {
                 findings.push(Rule::FalseWords.broken("down", at, format!("{name} worked")));
             }
         }
