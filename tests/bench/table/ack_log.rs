@@ -18,7 +18,9 @@ struct Acked {
 
 #[derive(Default)]
 pub(super) struct AckLog {
-    pub(super) stream: String,
+    stream: String,
+    /// Whether messages are absent on purpose, until a backup has been uploaded.
+    pub(super) is_being_restored: bool,
     by_sequence: BTreeMap<u64, Acked>,
     /// The numbers of the messages that may be gone: those that a queue has delivered, and overwritten ones.
     pub(super) consumed: BTreeSet<u64>,
@@ -55,8 +57,8 @@ impl AckLog {
         let deleted = state["deleted"].as_array().into_iter().flatten().filter_map(Value::as_u64);
         let outside = self.by_sequence.range(..first).chain(self.by_sequence.range(last + 1..));
         let absent: Vec<u64> = outside.map(|(sequence, _)| *sequence).chain(deleted).collect();
-        let before = std::mem::take(&mut self.missed);
-        for sequence in absent {
+        let (before, is_excused) = (std::mem::take(&mut self.missed), self.is_being_restored);
+        for sequence in absent.into_iter().filter(|_| !is_excused) {
             let Some(message) = self.by_sequence.get(&sequence).filter(|it| it.at < request.0) else {
                 continue;
             };

@@ -45,8 +45,6 @@ pub(super) struct Workload {
     /// Pauses the job that creates and deletes a stream, which leaves the meta log idle.
     pub(super) is_job_paused: AtomicBool,
     logs: BTreeMap<String, Mutex<AckLog>>,
-    /// The streams that are being restored, so that an audit would miss messages.
-    pub(super) unaudited: Mutex<BTreeSet<String>>,
     next_number: AtomicU64,
     recorder: Recorder,
 }
@@ -67,15 +65,8 @@ impl Workload {
             clients.push((server, client.await.map_err(io::Error::other)??));
         }
         let logs = streams.iter().map(|it| (it.name.clone(), Mutex::new(AckLog::new(&it.name)))).collect();
-        let (is_job_paused, unaudited, next_number) = Default::default();
-        Ok(Arc::new(Self {
-            clients,
-            is_job_paused,
-            logs,
-            unaudited,
-            next_number,
-            recorder: recorder.clone(),
-        }))
+        let (is_job_paused, next_number) = Default::default();
+        Ok(Arc::new(Self { clients, is_job_paused, logs, next_number, recorder: recorder.clone() }))
     }
 
     pub(super) fn log(&self, stream: &str) -> MutexGuard<'_, AckLog> {
@@ -190,8 +181,6 @@ impl Workload {
         let (name, subject) = (&stream.name, format!("$JS.API.STREAM.INFO.{}", stream.name));
         for (server, client) in self.clients_in(stream.domain).cycle() {
             let sent = self.recorder.now();
-            let is_audited = || !self.unaudited.lock().is_ok_and(|names| names.contains(name));
-            let was_audited = is_audited();
             let reply = request(client, &subject, r#"{"deleted_details": true}"#.to_owned()).await;
             let is_deleted =
                 reply.as_ref().is_err_and(|error| error.to_string().contains("stream not found"));
@@ -200,7 +189,7 @@ impl Workload {
             if !stream.is_busy {
                 self.note(name, &server.name, sent, has_leader);
             }
-            if (has_leader || is_deleted) && was_audited && is_audited() {
+            if has_leader || is_deleted {
                 self.log(name).audit(
                     &info["state"],
                     Span(sent, self.recorder.now()),

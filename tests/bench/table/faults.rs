@@ -26,6 +26,13 @@ async fn in_stores(system: &System, servers: &[String], script: &str) -> io::Res
     Ok(())
 }
 
+fn set_frozen(system: &System, servers: &[String], frozen: bool) -> io::Result<()> {
+    ensure(
+        servers.iter().all(|it| system.with_disk(it, |disk| disk.set_frozen(frozen))),
+        "fsfreeze has failed",
+    )
+}
+
 /// Restarts the servers one at a time without an OK, and runs `while_stopped` for each in between.
 async fn restart(
     system: &System,
@@ -113,8 +120,9 @@ pub(super) async fn empty_store(system: &System, servers: &[String]) -> io::Resu
 /// Restores snapshots of the servers' disks that are 40 seconds old. If that is a majority, the whole site was
 /// down, and the remaining server returns late. Its replicas are then ahead, so they are replaced (META_106).
 pub(super) async fn roll_back(system: &System, servers: &[String]) -> io::Result<()> {
-    let snapshot = r#"fsfreeze -f "$1/.."; rm -rf "$2"; cp -a "$1" "$2" || true; fsfreeze -u "$1/..""#;
-    in_stores(system, servers, snapshot).await?;
+    set_frozen(system, servers, true)?;
+    in_stores(system, servers, r#"rm -rf "$2"; cp -a "$1" "$2""#).await?;
+    set_frozen(system, servers, false)?;
     pause(40.0).await;
     let others = system.home().into_iter().map(|it| it.name.clone()).filter(|it| !servers.contains(it));
     let others = Vec::from_iter(others.filter(|_| servers.len() > 1));
@@ -124,10 +132,10 @@ pub(super) async fn roll_back(system: &System, servers: &[String]) -> io::Result
     system.mark(Effect::DataLost, servers).await?;
     hold(system, servers, BRIEF).await?;
     system.end(crashed).await?;
-    let names = String::from_iter(
-        system.streams.iter().filter(|it| it.replicas == 3).map(|it| format!(" {}", it.name)),
-    );
-    in_stores(system, &others, &format!(r#"cd "$1/APP/streams"; rm -rf{names} "$1"/SYS/_js_/?-R3*"#)).await?;
+    let names =
+        Vec::from_iter(system.streams.iter().filter(|it| it.replicas == 3).map(|it| &*it.name)).join(" ");
+    in_stores(system, &others, &format!(r#"cd "$1/APP/streams"; rm -rf {names} "$1"/SYS/_js_/?-R3*"#))
+        .await?;
     if others.is_empty() {
         system.end(late).await
     } else {
@@ -218,11 +226,10 @@ pub(super) async fn hang_disk(system: &System, servers: &[String], seconds: f64)
     system.workload.is_job_paused.store(true, Relaxed);
     // In its first minute, a server also writes for its orphan check and its first meta snapshot.
     pause(35.0).await;
-    let set_frozen = |frozen| servers.iter().all(|it| system.with_disk(it, |disk| disk.set_frozen(frozen)));
     let hung = system.begin(Effect::DiskHung, servers).await?;
-    ensure(set_frozen(true), "cannot freeze a disk")?;
+    set_frozen(system, servers, true)?;
     hold(system, servers, seconds).await?;
-    ensure(set_frozen(false), "cannot thaw a disk")?;
+    set_frozen(system, servers, false)?;
     system.end(hung).await
 }
 

@@ -146,10 +146,9 @@ impl Record {
 
     /// Whether an asset served no client during the whole span.
     fn was_down(&self, asset: &str, span: Span) -> bool {
-        let fails_for =
-            |client: &String| self.failures(asset).any(|(own, it)| own == client && it.covers(span));
-        let clients = self.assets.get(asset).into_iter().flat_map(|asset| asset.worked.keys());
-        clients.filter(|client| !self.was(client, &[Absent, Removed], span)).all(fails_for)
+        let clients = self.assets.get(asset).into_iter().flat_map(|asset| &asset.failures);
+        let mut clients = clients.filter(|(client, _)| !self.was(client, &[Absent, Removed], span));
+        clients.all(|(_, failures)| failures.iter().any(|failure| failure.covers(span)))
     }
 
     /// Whether an asset failed for so many seconds around this span, and not just because a client's own server

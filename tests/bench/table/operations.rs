@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use serde_json::{Value, json};
 
 use super::application::connect;
+use super::layout::Settings;
 use super::record::{Effect, FOREVER};
 use super::streams::{busy_on, idle_on};
 use super::system::{FORWARDER, System, ensure};
@@ -63,13 +64,9 @@ pub(super) async fn restore(system: &System, _: &[String], seconds: f64) -> io::
         }
         client.request(subject, String::new(), TIMEOUT).await.map(drop)
     };
-    let set_unaudited = |names: &[&str]| {
-        *system.workload.unaudited.lock().expect("no panics") =
-            names.iter().map(|&it| it.to_owned()).collect();
-    };
-    set_unaudited(&["ARCHIVE"]);
+    system.workload.log("ARCHIVE").is_being_restored = true;
     editing(system, &["ARCHIVE"], false, async |_| system.retry(&upload).await).await?;
-    set_unaudited(&[]);
+    system.workload.log("ARCHIVE").is_being_restored = false;
     Ok(())
 }
 
@@ -82,15 +79,11 @@ pub(super) async fn recreate(system: &System, servers: &[String]) -> io::Result<
 }
 
 pub(super) async fn purge(system: &System, servers: &[String]) -> io::Result<()> {
-    editing(
-        system,
-        &["R3_FILE", "R3_MEMORY", "QUEUE", "INTEREST", &busy_on(&servers[0])],
-        true,
-        async |name| {
-            let request = if name.starts_with("R3") { json!({"keep": 20}) } else { Value::Null };
-            system.request(&format!("STREAM.PURGE.{name}"), request).await.map(drop)
-        },
-    )
+    let streams = ["R3_FILE", "R3_MEMORY", "QUEUE", "INTEREST", &busy_on(&servers[0])];
+    editing(system, &streams, true, async |name| {
+        let request = if name.starts_with("R3") { json!({"keep": 20}) } else { Value::Null };
+        system.request(&format!("STREAM.PURGE.{name}"), request).await.map(drop)
+    })
     .await
 }
 
@@ -163,7 +156,7 @@ pub(super) async fn add_and_delete_consumers(system: &System, servers: &[String]
 }
 
 /// Changes the configuration of each server, and reloads one at a time.
-async fn reload_with(system: &System, change: impl Fn(&mut super::layout::Settings)) -> io::Result<()> {
+async fn reload_with(system: &System, change: impl Fn(&mut Settings)) -> io::Result<()> {
     for server in &system.servers {
         system.configure(server, &change)?;
         system.signal(&server.name, "HUP").await?;
@@ -268,7 +261,7 @@ pub(super) async fn upgrade(system: &System, _: &[String]) -> io::Result<()> {
     gate::rolling_restart(system).await
 }
 
-/// Restarts each watcher alone, and then both at once, gracefully and by SIGKILL.
+/// Restarts one watcher gracefully, kills the other, and then restarts both at once.
 pub(super) async fn restart_watchers(system: &System, _: &[String]) -> io::Result<()> {
     let watchers = system.watchers();
     for (names, signal) in [(&watchers[..1], "TERM"), (&watchers[1..], "KILL"), (&watchers[..], "TERM")] {

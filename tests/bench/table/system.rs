@@ -155,10 +155,8 @@ impl System {
         let all = &mut *self.settings.borrow_mut();
         let settings = all.entry(server.name.clone()).or_default();
         change(settings);
-        fs::write(
-            self.directory.join(format!("{}.conf", server.name)),
-            self.layout.configuration(server, settings),
-        )
+        let file = self.directory.join(format!("{}.conf", server.name));
+        fs::write(file, self.layout.configuration(server, settings))
     }
 
     pub(super) async fn begin(&self, effect: Effect, subjects: &[impl AsRef<str>]) -> io::Result<Begun> {
@@ -189,12 +187,9 @@ impl System {
         for Touch { effect, subjects, .. } in
             self.recorder.get().touches.iter().filter(|it| it.span.1 == FOREVER)
         {
-            let hosts = |is_inside| {
-                self.servers
-                    .iter()
-                    .filter(move |it| subjects.contains(&it.name) == is_inside)
-                    .map(|it| it.host)
-            };
+            let is_inside = |server: &&Server| subjects.contains(&server.name);
+            let hosts =
+                |wanted| self.servers.iter().filter(move |it| is_inside(it) == wanted).map(|it| it.host);
             let others: Vec<usize> = if *effect == Effect::Dead {
                 hosts(false).chain(hosts(true)).chain([PROXY, OUTSIDE]).collect()
             } else if *effect == Effect::Partitioned {
@@ -220,11 +215,8 @@ impl System {
         };
         let urls = Vec::from_iter(servers.iter().map(url));
         let user = "--user=metawatch --password=METAWATCH_PASSWORD --inbox-prefix=_METAWATCH";
-        Ok(self.command(
-            host,
-            tools::metawatch()?,
-            &format!("{arguments} --server={} {user}", urls.join(",")),
-        ))
+        let arguments = format!("{arguments} --server={} {user}", urls.join(","));
+        Ok(self.command(host, tools::metawatch()?, &arguments))
     }
 
     fn command(&self, host: usize, program: impl AsRef<OsStr>, arguments: &str) -> Command {

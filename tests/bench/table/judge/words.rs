@@ -8,7 +8,7 @@ use super::{Finding, GONE, IMPAIRED, OFFLINE, Rule, SHORTLY, asset_name, text};
 use crate::table::each;
 use crate::table::record::Effect::*;
 use crate::table::record::{
-    API, Answer, Effect, FOREVER, Record, Span, TIMED_ALERT_MAX, is_timed, still_firing, stream_of,
+    API, Answer, Effect, FOREVER, Record, Span, TIMED_ALERT_MAX, Touch, is_timed, still_firing, stream_of,
 };
 
 /// How long a claim may lag behind a change. It covers a few polls and the server's start.
@@ -49,7 +49,7 @@ pub(super) fn false_causes(record: &Record) -> Vec<Finding> {
                 .keys()
                 .any(|it| record.was(it, &[Partitioned, WrongPassword, RouteDead], lately));
         // A peer that nothing has touched is a false page, and one that is recovering has no true cause.
-        if record.was_throughout(peer, &IMPAIRED, Span(*at, *at))
+        if record.was_throughout(peer, &IMPAIRED, Span(at - 2.0, *at))
             && !record.was(peer, effects, lately)
             && !is_isolated
         {
@@ -74,16 +74,16 @@ pub(super) fn false_impacts(record: &Record) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (at, list) in events.map(|(at, event)| (*at, &event["impact"]["worst"])).chain(answers) {
         let around = Span(at - LAG, at + LAG);
-        for name in each(list).filter(|entry| entry["state"] == "unavailable").map(asset_name) {
+        for (entry, name) in
+            each(list).filter(|it| it["state"] == "unavailable").map(|it| (it, asset_name(it)))
+        {
             let Some(asset) = record.assets.get(&name) else { continue };
             // A stream that the application only reads may well be unable to store a message.
             let is_untested = !asset.is_written && record.had_replica_on(&name, &IMPAIRED, around);
             let is_edited = record.was(stream_of(&name), &[Edited], around);
             // An election can be over between two of the application's requests.
-            let is_electing = record
-                .touches
-                .iter()
-                .any(|it| OFFLINE.contains(&it.effect) && (at - 10.0..at).contains(&it.span.0));
+            let is_fresh = |it: &Touch| OFFLINE.contains(&it.effect) && (at - 10.0..at).contains(&it.span.0);
+            let is_electing = entry["online"].as_u64() > Some(1) && record.touches.iter().any(is_fresh);
             if !record.has_failed(&name, around, 0.0) && !is_untested && !is_edited && !is_electing {
                 findings.push(Rule::FalseWords.broken("down", at, format!("{name} worked")));
             }
