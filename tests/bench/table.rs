@@ -36,7 +36,7 @@ use rows::Row;
 
 /// The newest version comes first.
 pub(crate) const VERSIONS: [&str; 3] = ["2.15.4", "2.12.8", "2.10.25"];
-/// How many rows two cores can run at once without starving a server, which would cause pages.
+/// How many rows with one cluster two cores can run at once. A starved server would cause pages.
 pub(crate) const JOBS: usize = 12;
 
 /// Runs the table, or this many pairs, and prints a line for each row. With `replay`, it judges the records of
@@ -65,7 +65,8 @@ pub(crate) async fn run(plan: &Plan<'_>, pairs: Option<usize>, seed: u64, replay
         for version in rows.iter().flat_map(|row| [&row.version, row.first_version()]) {
             nats_server(Some(version))?;
         }
-        hosts::run_trials(rows.len(), plan.jobs).boxed_local()
+        let weights = rows.iter().map(|row| row.layout.servers().len().div_ceil(4)).collect();
+        hosts::run_trials(weights, plan.jobs).boxed_local()
     };
     let (began, mut results) = (Instant::now(), BTreeMap::new());
     while let Some((index, record)) = records.next().await {

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::sleep;
 
 /// The host number of the benchmark's own namespace, where the receivers and clients run. Other hosts count
@@ -84,22 +84,24 @@ pub(crate) async fn run_trial<T: DeserializeOwned>(index: usize) -> io::Result<T
     serde_json::from_slice(&output.stdout).map_err(|_| io::Error::other("the trial did not finish"))
 }
 
-/// Runs `jobs` trials at a time, and yields each index and result as the trial ends.
+/// Runs as many trials at a time as their weights, which add up to `jobs`, allow. Yields each index and result as
+/// the trial ends.
 pub(crate) fn run_trials<T: DeserializeOwned>(
-    count: usize,
+    weights: Vec<usize>,
     jobs: usize,
 ) -> impl Stream<Item = (usize, io::Result<T>)> {
-    let starting = Arc::new(Mutex::new(()));
-    let trial = move |index| {
-        let starting = starting.clone();
+    let shared = Arc::new((Mutex::new(()), Semaphore::new(jobs)));
+    let trial = move |(index, weight): (usize, usize)| {
+        let shared = shared.clone();
         async move {
-            let turn = starting.lock().await;
+            let turn = shared.0.lock().await;
+            let _running = shared.1.acquire_many(weight.min(jobs) as u32).await;
             sleep(START_INTERVAL).await;
             drop(turn);
             (index, run_trial(index).await)
         }
     };
-    stream::iter(0..count).map(trial).buffer_unordered(jobs)
+    stream::iter(weights).enumerate().map(trial).buffer_unordered(jobs)
 }
 
 /// Waits until the process that called [`run_trial`] has ended. Never returns in any other process.

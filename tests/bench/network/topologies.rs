@@ -85,7 +85,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
     }
     // Download nats-server now, because the test cases run in network namespaces without internet access.
     plan.versions.iter().try_for_each(|version| nats_server(Some(version)).map(drop))?;
-    let children = hosts::run_trials(rows.len(), plan.jobs).map(|(index, outcome)| {
+    let children = hosts::run_trials(vec![1; rows.len()], plan.jobs).map(|(index, outcome)| {
         let (row, outcome): (_, Outcome) = (&rows[index], outcome.unwrap_or_else(Outcome::from));
         let line = format!("| {} | {} | {outcome} |", row.name, row.version);
         progress(&line);

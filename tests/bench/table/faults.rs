@@ -134,7 +134,7 @@ pub(super) async fn roll_back(system: &System, servers: &[String]) -> io::Result
     system.end(crashed).await?;
     let names =
         Vec::from_iter(system.streams.iter().filter(|it| it.replicas == 3).map(|it| &*it.name)).join(" ");
-    in_stores(system, &others, &format!(r#"cd "$1/APP/streams"; rm -rf {names} "$1"/SYS/_js_/?-R3*"#))
+    in_stores(system, &others, &format!(r#"cd "$1/APP/streams"; rm -rf {names} TEMP "$1"/SYS/_js_/?-R3*"#))
         .await?;
     if others.is_empty() {
         system.end(late).await

@@ -33,7 +33,9 @@ pub(super) fn verdict(row: &Row, finding: &Finding) -> Verdict {
             panic!("known.txt has a line without five fields: {line}");
         };
         let is_version = versions == "all" || versions.split(' ').any(|it| row.version.starts_with(it));
-        let is_row = |it: &str| it == "all" || names.iter().any(|name| name == it || name.ends_with(&format!("/{it}")));
+        let is_row = |it: &str| {
+            it == "all" || names.iter().any(|name| name == it || name.ends_with(&format!("/{it}")))
+        };
         let is_finding =
             rule == format!("{:?}", finding.rule) && about.split(' ').any(|it| it == finding.about);
         let verdict = if whose == "server" { Verdict::ServerBug } else { Verdict::Known };

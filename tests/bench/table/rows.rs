@@ -11,7 +11,7 @@ use super::system::System;
 use super::{VERSIONS, gate, is_at_least, operations};
 use crate::support::Random;
 use Kind::{Fault, Once, Twice};
-use Target::{All, Follower, Followers, Leader, LeaderAndFollower, Nobody};
+use Target::{All, Follower, Followers, Leader, LeaderAndFollower, Nobody, OtherSite};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -32,6 +32,8 @@ pub(super) enum Target {
     Followers,
     LeaderAndFollower,
     All,
+    /// All servers of the second site instead.
+    OtherSite,
 }
 
 /// Where a step runs.
@@ -92,7 +94,7 @@ static STEPS: &[Step] = steps! {
     "dead-leader", Fault, Leader, Cluster, faults::dead_host;
     "partition", Fault, Follower, Everywhere, faults::drop_packets, Partitioned;
     "leader-partition", Fault, Leader, Cluster, faults::drop_packets, Partitioned;
-    "site-partition", Fault, All, Sites, faults::drop_packets, Partitioned;
+    "site-partition", Fault, OtherSite, Sites, faults::drop_packets, Partitioned;
     "dead-route", Fault, Followers, Everywhere, faults::drop_packets, RouteDead;
     "dead-leader-route", Fault, LeaderAndFollower, Cluster, faults::drop_packets, RouteDead;
     "wrong-route-password", Fault, Follower, Cluster, faults::wrong_password;

@@ -128,6 +128,7 @@ async fn choose(system: &System, target: Target, follower: usize) -> Vec<String>
         Target::Followers => servers[1..].to_vec(),
         Target::LeaderAndFollower => servers[..2].to_vec(),
         Target::All => servers,
+        Target::OtherSite => system.servers[3..].iter().map(|server| server.name.clone()).collect(),
     }
 }
 
