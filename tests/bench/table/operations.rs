@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::application::connect;
 use super::layout::Settings;
@@ -41,9 +42,7 @@ pub(super) async fn restore(system: &System, _: &[String], seconds: f64) -> io::
         let mut chunks = client.0.subscribe(inbox.clone()).await.map_err(io::Error::other)?;
         let request = json!({"deliver_subject": inbox}).to_string();
         let reply = client.request("$JS.API.STREAM.SNAPSHOT.ARCHIVE", request, TIMEOUT).await?;
-        while let Some(chunk) =
-            tokio::time::timeout(TIMEOUT, chunks.next()).await?.filter(|it| !it.payload.is_empty())
-        {
+        while let Some(chunk) = timeout(TIMEOUT, chunks.next()).await?.filter(|it| !it.payload.is_empty()) {
             archive.extend(chunk.payload);
             if let Some(reply) = chunk.reply {
                 client.0.publish(reply, "".into()).await.map_err(io::Error::other)?;
@@ -146,9 +145,8 @@ pub(super) async fn add_and_delete_consumers(system: &System, servers: &[String]
     for stream in system.streams.iter().filter(|stream| names.contains(&&*stream.name)) {
         let ephemeral = json!({"stream_name": stream.name, "config": {"ack_policy": "explicit"}});
         system.request(&format!("CONSUMER.CREATE.{}", stream.name), ephemeral).await?;
-        system
-            .request(&format!("CONSUMER.CREATE.{}.new", stream.name), stream.consumer_request("new"))
-            .await?;
+        let durable = stream.consumer_request("new");
+        system.request(&format!("CONSUMER.CREATE.{}.new", stream.name), durable).await?;
         pause(4.0).await;
         system.request(&format!("CONSUMER.DELETE.{}.new", stream.name), Value::Null).await?;
     }
@@ -174,9 +172,8 @@ pub(super) async fn reload(system: &System, _: &[String]) -> io::Result<()> {
 pub(super) async fn add_and_delete_account(system: &System, _: &[String]) -> io::Result<()> {
     reload_with(system, |settings| settings.has_tenant = true).await?;
     let tenant = connect(system.home()[0], "tenant", "tenant").await?;
-    for (subject, body) in
-        [("$JS.API.STREAM.CREATE.OWN", r#"{"name": "OWN", "num_replicas": 3}"#), ("OWN", "")]
-    {
+    let create = ("$JS.API.STREAM.CREATE.OWN", r#"{"name": "OWN", "num_replicas": 3}"#);
+    for (subject, body) in [create, ("OWN", "")] {
         system.retry(async |_| tenant.request(subject, body.to_owned(), TIMEOUT).await).await?;
     }
     pause(25.0).await;

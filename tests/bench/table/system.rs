@@ -80,7 +80,7 @@ impl System {
         directory: &Path,
         logs: &Path,
     ) -> io::Result<Self> {
-        let layout = row.layout;
+        let (layout, is_proxied) = (row.layout, row.has_step("late-"));
         let (servers, streams, thread) = (layout.servers(), streams::all(layout), Background::start()?);
         let (hosts, distance) = (Hosts::start(servers.len()).await?, Distance::start()?);
         distance.set_millis(250);
@@ -98,11 +98,7 @@ impl System {
         Ok(Self {
             workload: Workload::connect(in_use, &streams, recorder, &thread).await?,
             receivers: Receivers::start(&logs.join("receivers.log")).await?,
-            proxies: if row.has_step("late-") {
-                Some(Proxies::start(&servers, &thread).await?)
-            } else {
-                None
-            },
+            proxies: if is_proxied { Some(Proxies::start(&servers, &thread).await?) } else { None },
             version: row.version.clone(),
             program: RefCell::new(nats_server(Some(row.first_version()))?),
             disks: RefCell::new(disks),

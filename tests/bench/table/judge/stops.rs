@@ -22,7 +22,9 @@ fn damage(record: &Record, stop: &Stop) -> Vec<(&'static str, String)> {
         return damage;
     }
     let stopped = Span(stop.down.0 + 1.0, stop.down.0 + 1.0 + ELECTION_MAX);
-    for name in record.assets.keys().filter(|name| record.survives_a_stop(name, answered)) {
+    let assets =
+        record.assets.iter().filter(|(_, it)| it.is_written && it.domain == record.servers[&stop.server]);
+    for (name, _) in assets.filter(|(name, _)| record.survives_a_stop(name, answered)) {
         let has_worked = !record.was_down(name, Span(answered - BLIND_FOR, answered));
         if has_worked
             && stop.down.covers(stopped)

@@ -54,7 +54,8 @@ pub(super) fn false_causes(record: &Record) -> Vec<Finding> {
             && !is_isolated
         {
             let truth = Vec::from_iter(IMPAIRED.iter().filter(|it| record.was(peer, &[**it], lately)));
-            findings.push(Rule::FalseWords.broken(cause, *at, format!("{peer} was {truth:?}")));
+            let about = if truth == [&Stopped] { "clean-stop" } else { cause };
+            findings.push(Rule::FalseWords.broken(about, *at, format!("{peer} was {truth:?}, not {cause}")));
         }
     }
     findings
@@ -122,7 +123,10 @@ pub(super) fn false_reasons(record: &Record) -> Vec<Finding> {
         let (lately, so_far) = (Span(span.0 - SHORTLY, span.1), Span(0.0, span.1));
         let mut add = |about, details| findings.push(Rule::FalseWords.broken(about, span.1, details));
         for ends in each(&json["cut"]).map(|cut| Vec::from_iter(each(&cut["between"]).map(text))) {
-            if !ends.iter().any(|end| record.was(end, &IMPAIRED, lately)) {
+            // Between two clusters, a message passes through a third server.
+            let is_direct = ends.iter().all(|end| end.get(..3) == ends[0].get(..3));
+            let mut path = record.servers.keys().filter(|it| !is_direct || ends.contains(&it.as_str()));
+            if !path.any(|server| record.was(server, &IMPAIRED, lately)) {
                 add("cut", format!("{ends:?} reached each other"));
             }
         }
