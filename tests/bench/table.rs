@@ -122,9 +122,10 @@ fn report(row: &Row, record: &Record, directory: &Path) -> io::Result<(Verdict, 
     };
     let pages =
         Vec::from_iter(record.pages.iter().filter(|it| it.receiver == "pagerduty" && !is_for_stop(it)));
-    let began = record.touches.iter().map(|it| it.span.0).find(|at| *at > record.warm_at).unwrap_or(0.0);
+    let starts = || record.touches.iter().map(|touch| touch.span.0).filter(|at| *at > record.warm_at);
+    let delay = |at| at - starts().find(|start| *start < at).unwrap_or(record.warm_at);
     let first =
-        pages.first().map_or("–".to_owned(), |it| format!("{} after {:.0} s", it.check, it.span.0 - began));
+        pages.first().map_or("–".into(), |it| format!("{} after {:.0} s", it.check, delay(it.span.0)));
     let lost: usize = record.losses.iter().map(|loss| loss.messages).sum();
     let (stops, minutes) = (record.stops.len(), record.end / 60.0);
     let cells = format!("{} | {first} | {stops} | {lost} | {minutes:.1} | {}", pages.len(), texts.join("; "));

@@ -178,6 +178,8 @@ pub(super) async fn add_and_delete_account(system: &System, _: &[String]) -> io:
     }
     pause(25.0).await;
     system.request("ACCOUNT.PURGE.TENANT", Value::Null).await?;
+    // The reply only says that the purge has begun, and a server cannot finish it without the account.
+    pause(10.0).await;
     reload_with(system, |settings| settings.has_tenant = false).await
 }
 
