@@ -27,10 +27,8 @@ async fn in_stores(system: &System, servers: &[String], script: &str) -> io::Res
 }
 
 fn set_frozen(system: &System, servers: &[String], frozen: bool) -> io::Result<()> {
-    ensure(
-        servers.iter().all(|it| system.with_disk(it, |disk| disk.set_frozen(frozen))),
-        "fsfreeze has failed",
-    )
+    let is_set = |server: &String| system.with_disk(server, |disk| disk.set_frozen(frozen));
+    ensure(servers.iter().all(is_set), "fsfreeze has failed")
 }
 
 /// Restarts the servers one at a time without an OK, and runs `while_stopped` for each in between.

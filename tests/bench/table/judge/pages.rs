@@ -1,9 +1,10 @@
 //! The rules about who is paged: no missed loss, no missed outage and no false page.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::{Finding, GONE, IMPAIRED, OFFLINE, Rule, SHORTLY, api_of, family};
-use crate::table::each;
 use crate::table::record::Effect::*;
 use crate::table::record::{API, Effect, Page, Record, Span, stream_of};
 
@@ -33,9 +34,10 @@ impl Record {
     }
 
     fn page_names(&self, page: &Page, asset: &str) -> bool {
-        let names = |event| self.named_in(event).contains(stream_of(asset));
-        self.events_of(page)
-            .any(|event| names(event) || each(&event["cause"]["because"]).count() >= NAMED_MAX)
+        let is_full =
+            |names: &BTreeSet<&str>| names.iter().filter(|it| !it.contains('/')).count() >= NAMED_MAX;
+        let mut lists = self.events_of(page).map(|event| self.named_in(event));
+        lists.any(|names| names.contains(stream_of(asset)) || is_full(&names))
     }
 
     /// Returns the first receiver that had no fitting page open at any time in the span.
@@ -144,6 +146,7 @@ fn is_justified(record: &Record, page: &Page) -> bool {
     // Stops one after another never cost a quorum, so the faults must have held at the same moment.
     let most_at_once =
         |effects, span| touches(effects, span).any(|it| most(effects, Span(it.span.0, it.span.0)));
+    let all_gone = |span| domains.iter().any(|it| record.peers(it, at).all(|it| record.was(it, &GONE, span)));
     let has_no_leader = |domain: &&str| {
         let api = api_of(domain);
         let mut failures = record.failures(&api).filter(|(_, it)| it.overlaps(last(SHORTLY)));
@@ -173,7 +176,7 @@ fn is_justified(record: &Record, page: &Page) -> bool {
         "META_105" => most(&[DataLost], Span(0.0, at)),
         // The write error can be in the job's stream, which the application doesn't follow.
         "META_107" => (named.peek().is_none() && any(&[WritesFail])) || named.any(is_broken),
-        "META_108" => most_at_once(&GONE, last(2.0 * SHORTLY)),
+        "META_108" => touches(&GONE, last(2.0 * SHORTLY)).any(|it| all_gone(Span(it.span.0, it.span.0))),
         "META_109" => named.any(has_lost),
         _ => false,
     }

@@ -78,11 +78,8 @@ pub(super) fn false_oks(record: &Record) -> Vec<Finding> {
     let mut findings = Vec::new();
     for stop in record.stops.iter().filter(|stop| !record.was_refused(stop)) {
         for (about, what) in damage(record, stop) {
-            findings.push(Rule::FalseOk.broken(
-                about,
-                stop.down.0,
-                format!("{} stopped, and {what}", stop.server),
-            ));
+            let details = format!("{} stopped, and {what}", stop.server);
+            findings.push(Rule::FalseOk.broken(about, stop.down.0, details));
         }
     }
     findings
