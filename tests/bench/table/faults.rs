@@ -211,7 +211,7 @@ pub(super) async fn limit(system: &System, servers: &[String], low: &str, usual:
     };
     let failing = fail_writes(system, servers).await?;
     set(low).await?;
-    // Streams keep working until their servers close their idle files, after 30 seconds.
+    // Without descriptors, streams keep working for about 30 seconds (measured on 2.15.4).
     hold(system, servers, LONG + 30.0).await?;
     set(usual).await?;
     restart(system, servers, async |_| Ok(())).await?;

@@ -85,7 +85,7 @@ fn asset_name(entry: &Value) -> String {
     Vec::from_iter(["stream", "consumer"].iter().filter_map(|part| entry[part].as_str())).join("/")
 }
 
-/// Returns the kind of an asset, so that `known.txt` holds whichever of them a fault happens to hit.
+/// Returns the kind of an asset. `known.txt` lists kinds, because a fault hits other assets in each run.
 fn family(asset: &str) -> &'static str {
     match asset.split('_').next() {
         _ if asset.contains('/') => "consumer",

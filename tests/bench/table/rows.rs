@@ -152,7 +152,7 @@ impl Row {
     }
 }
 
-/// Returns every step on one cluster, and the common ones in the other layouts on the first version.
+/// Returns the rows of each step's scope. The older ones of [`VERSIONS`] run only on one cluster.
 pub(super) fn table(versions: &[&str]) -> Vec<Row> {
     let mut rows = Vec::new();
     for step in STEPS {

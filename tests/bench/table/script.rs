@@ -1,4 +1,4 @@
-//! Takes the system through one row: the setup, the steps, a gated rolling restart, and a last look.
+//! Takes the system through one row: the setup, the steps, a gated rolling restart, and the final checks.
 
 use std::io;
 use std::path::Path;
