@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::code;
+use crate::base::code::META_105;
 use crate::base::name::Name;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
@@ -103,6 +104,13 @@ impl Pipeline {
         for group in view.groups.iter().filter(|_| !self.standby) {
             if let Some(loss) = self.keeper.take_total_loss(&group.key) {
                 self.history.stores.add_hidden_loss(&group.key, loss.restart_ns, loss.stored, now);
+            }
+            let is_open = self
+                .alert_table
+                .active()
+                .any(|it| it.identity.check == META_105 && it.identity.group == group.key);
+            if self.keeper.take_deleted_all(&group.key) && !is_open {
+                self.history.stores.excuse_empty_stores(&group.key);
             }
         }
         let mut findings = self.judge(&view);

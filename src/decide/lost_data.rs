@@ -55,6 +55,9 @@ pub(crate) fn describe_fall(before: u64, after: u64) -> String {
 pub(crate) fn describe_lost_stream(stream: &LostStream) -> String {
     match stream.sequences {
         Some((before, after)) => describe_fall(before, after),
+        None if stream.lost_with_log => {
+            "it was deleted or replaced after the meta log had gone backwards".to_owned()
+        }
         None if stream.was_orphan => {
             "it was deleted or replaced after a restart, probably because the meta log was lost".to_owned()
         }

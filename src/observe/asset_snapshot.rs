@@ -10,6 +10,7 @@ mod faults;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fixture;
 mod health_plan;
+mod meta_log;
 mod reply;
 mod request;
 mod sample;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 pub(super) use counts::{Backlog, ReplicaCounts, StreamSample};
 pub(crate) use faults::{FaultReports, HealthCheck, ReplicaFault};
 pub(crate) use health_plan::HealthPlan;
+pub(crate) use meta_log::MetaLog;
 pub(crate) use reply::{ApiReply, AssetListReply, Gateways};
 pub(crate) use request::{ListDetail, RaftzSupport, TargetServer};
 pub(crate) use sample::{Sample, SampleScope};
@@ -58,6 +60,8 @@ pub(crate) struct AssetSnapshot {
     pub(crate) observers: BTreeMap<PeerId, BTreeSet<Box<str>>>,
     /// The Raft groups in which each server is fetching missed entries from the leader.
     pub(crate) catching_up: BTreeMap<PeerId, BTreeSet<Box<str>>>,
+    /// `None` unless `RAFTZ` has shown a meta leader with a quorum.
+    pub(crate) meta_log: Option<MetaLog>,
     /// The error message of the last failed `RAFTZ` request.
     pub(crate) raftz_failure: Option<String>,
     /// The `HEALTHZ` results for streams that a server was expected to list, but didn't.
@@ -117,11 +121,6 @@ pub(crate) struct Asset {
     /// The last stream sequence that a consumer has delivered, according to its slowest replica. It is 0
     /// while the consumer waits for its configured start sequence.
     pub(super) delivered: Option<u64>,
-    /// When a stream was created, and when it was listed, by the clocks of the servers.
-    pub(super) created_ns: i64,
-    pub(super) listed_ns: i64,
-    /// When any replica of a stream last stored a message, by the clocks of the servers.
-    pub(super) newest_ns: i64,
     /// The backlog of each consumer, if this is a replicated stream with interest or work queue retention.
     /// `consumer_filters` holds each consumer's filter subjects, separated by spaces.
     pub(super) backlogs: Backlogs,
@@ -193,6 +192,12 @@ pub(super) struct Replica {
     pub(super) oldest_age_ns: i64,
     /// The timestamp of the replica's oldest message; 0 if it is empty or gives no timestamp.
     pub(super) first_ns: i64,
+    /// Whether every healthy replica with the same first sequence has the same `first_ns`.
+    pub(super) has_common_first_ns: bool,
+    /// The timestamp of the last sequence, the replica's creation time, and the time of its server's reply.
+    pub(super) last_ns: i64,
+    pub(super) created_ns: i64,
+    pub(super) listed_ns: i64,
     /// An activity counter that grows at least as fast as the Raft log. It counts a stream's stored and
     /// removed messages, or a consumer's deliveries and acks.
     pub(super) work: u64,
@@ -251,6 +256,7 @@ impl AssetSnapshot {
             peer_names: BTreeMap::new(),
             observers: BTreeMap::new(),
             catching_up: BTreeMap::new(),
+            meta_log: None,
             raftz_failure: None,
             health,
             faults,
@@ -305,6 +311,11 @@ impl Replica {
 impl Asset {
     pub(super) fn replica(&self, server: PeerId) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.server == server)
+    }
+
+    /// Returns the latest of the replicas' values for a time.
+    pub(super) fn latest(&self, time_ns: fn(&Replica) -> i64) -> i64 {
+        self.replicas.iter().map(time_ns).max().unwrap_or(0)
     }
 
     /// Returns the servers that report the asset, plus every server in their replica lists.

@@ -8,6 +8,7 @@
 
 mod backlog;
 mod losses;
+mod merge;
 mod refresh;
 mod settled;
 mod task_health;
@@ -19,13 +20,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use backlog::CatchUpBacklog;
-pub(crate) use losses::{ConsumersAhead, LostStream, MessageLoss, TotalLoss};
-use losses::{ProcessContinuity, StreamSequences};
+use losses::ProcessContinuity;
+pub(crate) use losses::{ConsumersAhead, LostStream, MessageLoss, Orphans, StreamRecords, TotalLoss};
 pub(crate) use refresh::{InventoryRefresh, RefreshResult};
 pub(crate) use settled::Doubt;
 pub(crate) use task_health::{RecurringTask, TaskHealth};
 
-use super::asset_snapshot::{AccountNames, AssetKey};
+use super::asset_snapshot::{AccountNames, AssetKey, MetaLog};
 use super::replication::{AssetCondition, ReplicaState};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::between;
@@ -67,8 +68,14 @@ pub(crate) struct Inventory {
     /// The peers that the streams named as their replicas in the last refresh.
     #[serde(skip)]
     pub(crate) peer_names: BTreeMap<PeerId, Name>,
-    #[serde(default)]
-    sequences: Arc<StreamSequences>,
+    #[serde(flatten)]
+    records: Arc<StreamRecords>,
+    /// The last known position of the meta log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    meta_log: Option<MetaLog>,
+    /// Whether the group has no stream although it has kept its meta log, so that any earlier ones were deleted.
+    #[serde(skip)]
+    pub(crate) has_deleted_all: bool,
     /// The recent losses of messages, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) losses: Vec<MessageLoss>,
@@ -77,7 +84,7 @@ pub(crate) struct Inventory {
     #[serde(default)]
     pub(crate) continuity: ProcessContinuity,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    orphans: Option<Arc<losses::Orphans>>,
+    orphans: Option<Arc<Orphans>>,
     /// A total loss that META_105 has yet to report. It is saved, because another watcher may take over first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) total_loss: Option<TotalLoss>,
@@ -114,6 +121,24 @@ impl Inventory {
     /// servers can apply a deletion just before they start their Raft nodes.
     pub(crate) fn confirms_orphans(&self, loss: &MessageLoss) -> bool {
         loss.has_orphans() && loss.found_ns != self.taken_ns
+    }
+
+    /// Returns the streams that the servers may be about to delete, because the meta log has gone backwards.
+    pub(crate) fn proven_orphans(&self, now_ns: i64) -> Option<&Orphans> {
+        self.orphans
+            .as_deref()
+            .filter(|it| it.proven_ns.is_some() && between(it.seen_ns, now_ns) < LOSS_SHOWN)
+    }
+
+    /// Returns the position of the meta log, unless it is so short that a new group without streams could reach it.
+    /// Such a group logs only its peers and its elections.
+    fn long_meta_log(&self) -> Option<&MetaLog> {
+        self.meta_log.as_ref().filter(|log| log.committed > 4 * self.hosts.len() as u64)
+    }
+
+    /// Whether a refresh can still show that the meta log has survived a restart at this time.
+    pub(crate) fn awaits_meta_log(&self, restart_ns: i64) -> bool {
+        self.long_meta_log().is_some_and(|log| log.seen_ns < restart_ns)
     }
 
     /// Returns how long these assets had been unhealthy as of the last refresh; `None` if they are healthy.

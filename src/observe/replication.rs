@@ -104,11 +104,30 @@ pub(crate) struct JudgedReplica {
 pub(crate) enum Change {
     /// The asset was just created: it appears only in the second of the two snapshots.
     Created,
+    /// A backup is being uploaded. Until that ends, the server that receives it leads the Raft group without listing
+    /// the stream, and the others are empty (measured on 2.10.25 to 2.15.4).
+    Restoring,
     /// The asset is being scaled or moved.
     Members,
     /// A server has dropped its replica between the two snapshots, or still has a copy that is no longer
     /// assigned to it.
     Deleted,
+}
+
+/// The last sequence of one replica of a stream. The times are by the clocks of the servers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HeldSequence {
+    pub(crate) sequence: u64,
+    /// When that sequence was stored, when the stream was created, and when the replica was listed.
+    pub(crate) last_ns: i64,
+    pub(crate) created_ns: i64,
+    pub(crate) listed_ns: i64,
+}
+
+impl HeldSequence {
+    fn of(&Replica { sequence, last_ns, created_ns, listed_ns, .. }: &Replica) -> Self {
+        Self { sequence, last_ns, created_ns, listed_ns }
+    }
 }
 
 /// The classification of one stream or consumer and its replicas.
@@ -132,6 +151,10 @@ pub(crate) struct JudgedAsset<'a> {
     /// The highest last sequence among the replicas. A replica below `target` counts as behind.
     pub(crate) sequence: u64,
     pub(crate) target: u64,
+    /// The highest sequence that a quorum has reached; `None` if too few replicas are listed. One replica alone proves
+    /// nothing, because a server that was down briefly reports a stream that has since been created again.
+    pub(crate) held_by_quorum: Option<HeldSequence>,
+    pub(crate) held_by_leader: Option<HeldSequence>,
     /// The highest first sequence among the replicas.
     pub(crate) first_sequence: u64,
     /// When the oldest message of any replica was stored, by the clocks of the servers.
@@ -302,7 +325,8 @@ impl<'a> Evidence<'a> {
         let needs = members.iter().filter_map(|peer| Some(earlier.servers.get(peer)?.raftz)).max();
         let can_elect = replicas.values().filter(|replica| replica.state.votes()).count() >= quorum(voters);
         let holds_messages = before.replicas.iter().chain(&asset.replicas).any(|own| own.messages > 0);
-        let oldest_age_ns = asset.replicas.iter().map(|own| own.oldest_age_ns).max().filter(|age| *age > 0);
+        let mut held: Vec<HeldSequence> = asset.replicas.iter().map(HeldSequence::of).collect();
+        held.sort_unstable_by_key(|it| std::cmp::Reverse(it.sequence));
         let error_of = |peer: &PeerId| match self.fault(*peer)? {
             ReplicaFault::WriteError(error) => Some((*peer, error)),
             ReplicaFault::Stopped => None,
@@ -322,9 +346,11 @@ impl<'a> Evidence<'a> {
             change: self.change(members.len(), leader),
             sequence,
             target,
+            held_by_quorum: held.get(quorum(members.len()) - 1).copied(),
+            held_by_leader: leader.map(HeldSequence::of),
             first_sequence: asset.replicas.iter().map(|own| own.first).max().unwrap_or(0),
-            oldest_ns: oldest_age_ns.map(|age| asset.listed_ns.saturating_sub(age)),
-            active_ns: asset.created_ns.max(asset.newest_ns),
+            oldest_ns: asset.replicas.iter().map(|own| own.first_ns).filter(|ns| *ns > 0).min(),
+            active_ns: asset.latest(|own| own.created_ns.max(own.last_ns)),
             comparison,
             is_interest: settings.retention == Retention::Interest,
             has_interest: settings.retention == Retention::Interest && !before.backlogs.is_empty(),
@@ -333,8 +359,8 @@ impl<'a> Evidence<'a> {
             in_memory: settings.in_memory,
             log_in_memory: settings.log_in_memory == Some(true),
             has_messages: holds_messages || sequence > target || key.consumer.is_some(),
-            created_ns: asset.created_ns,
-            listed_ns: asset.listed_ns,
+            created_ns: asset.latest(|own| own.created_ns),
+            listed_ns: asset.latest(|own| own.listed_ns),
         }
     }
 
@@ -455,8 +481,11 @@ impl<'a> Evidence<'a> {
         let has_orphan = before.settings.replicas <= 1
             && members > 1
             && asset.replicas.iter().all(|own| !own.has_raft_node);
+        let awaits_upload = |own: &Replica| own.sequence == 0 && own.leader.is_some_and(has_dropped);
         if has_orphan || before.replicas.iter().any(|replica| has_dropped(replica.server)) {
             Some(Change::Deleted)
+        } else if self.key.consumer.is_none() && asset.replicas.iter().all(awaits_upload) {
+            Some(Change::Restoring)
         } else {
             let is_moving =
                 asset.migrating || is_disputed || (1..members).contains(&before.settings.replicas);

@@ -164,6 +164,31 @@ async fn restart_of_two_disabled_servers_pages() {
     assert_eq!(stop["would_delete_streams"], json!([{"server": "s3", "removed": true}]), "{stop}");
 }
 
+/// An R1 stream has no Raft node, so nothing but the position of the meta log shows that it is an orphan.
+#[tokio::test]
+async fn lost_meta_log_pages_before_r1_streams_are_deleted() {
+    let mut cluster = Cluster::start(Layout::cluster(3).version(Some("2.15.1"))).await.unwrap();
+    let app = Application(cluster.client("app").await.unwrap());
+    // The first elections of a new group could outgrow a shorter log.
+    for number in 0..10 {
+        create(&app, &format!("S{number}"), 1, 1).await;
+    }
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &cluster.urls(), &[]).unwrap();
+    inventory_that(&cluster, |saved| saved.contains("S9") && saved.contains("meta_log")).await;
+    for server in cluster.names() {
+        cluster.stop(&server).await.unwrap();
+    }
+    for server in cluster.names() {
+        fs::remove_dir_all(cluster.dir().join(&server).join("js/jetstream/SYS/_js_/_meta_")).unwrap();
+        cluster.boot(&server).unwrap();
+    }
+    let page = watch
+        .expect("a page", |event| event.check == "META_109" && event.severity == Severity::Critical)
+        .await;
+    assert!(page.summary.contains("the servers may delete APP/S0 and 9 more"), "{}", page.summary);
+}
+
 /// The servers of a leaf domain come back as observers of the hub, so they elect no leader.
 #[tokio::test]
 async fn undone_reload_in_leaf_domain_pages_with_the_caution() {

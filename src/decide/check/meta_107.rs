@@ -136,13 +136,13 @@ impl<'a> GroupInventory<'a> {
             && hosts.values().all(|host| !host.had_broken)
     }
 
-    /// Whether these streams are unavailable, or a server reports a write error for them. A write error is critical
-    /// even if the stream keeps its quorum, because the consumers that the server leads can stop delivering.
+    /// Whether these streams or consumers are unavailable, or a server reports a write error for a stream. That is
+    /// critical even if the stream keeps its quorum, because the consumers that the server leads can stop delivering.
     fn is_critical(&self, placement: &Placement) -> bool {
         let has_error = |peer| placement.condition.flaws.get(&peer) == Some(&ReplicaState::WriteFailed);
         let is_lasting = self.waits || self.cannot_write(placement).next().is_some();
         let is_down = is_lasting && self.availability(placement) == Availability::Unavailable;
-        (is_down || self.cannot_write(placement).any(has_error)) && placement.totals().0 > 0
+        is_down || (self.cannot_write(placement).any(has_error) && placement.totals().0 > 0)
     }
 
     /// Returns these streams' share of [`Problem::outage`]. The servers count too, because the first write error

@@ -1,7 +1,7 @@
 //! META_109: the last sequence of a stream has fallen, a stream did not come back with its servers, or a
 //! consumer is ahead of its stream. Nothing undoes a loss, so the alert resolves by itself, unless a consumer
-//! is still ahead. It is critical if a file stream's sequence has fallen, or once a second refresh shows that the
-//! servers have deleted orphans. Any other missing stream may have been deleted on purpose. This check is specific to metawatch.
+//! is still ahead. It is critical if a file stream's sequence has fallen, a stream has lost its server, or the meta log
+//! was lost. Any other missing stream may have been deleted on purpose. This check is specific to metawatch.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::decide::asset_text::{counted, some_names};
 use crate::decide::lost_data::{describe_consumer_ahead, describe_lost_stream};
 use crate::message::Severity;
 use crate::observe::asset_snapshot::AssetKey;
-use crate::observe::inventory::{Inventory, LostStream, MessageLoss};
+use crate::observe::inventory::{Inventory, LostStream, MessageLoss, Orphans};
 use crate::observe::view::GroupView;
 
 /// The maximum number of streams, and separately of consumers, that an alert lists in its reasons.
@@ -52,28 +52,36 @@ pub(crate) fn lost_messages(
     names: bool,
 ) -> Option<Finding> {
     let losses: Vec<&MessageLoss> = inventory.recent_losses(now.wall_ns()).collect();
-    let parts = [of_streams(&losses, names), of_consumers(inventory, names)];
+    let orphans = inventory.proven_orphans(now.wall_ns());
+    let endangered = orphans.and_then(|orphans| of_orphans(orphans, inventory, names));
+    let parts = [of_streams(&losses, names), endangered, of_consumers(inventory, names)];
     let (words, because): (Vec<_>, Vec<_>) = parts.into_iter().flatten().unzip();
     if words.is_empty() {
         return None;
     }
     let result = Finding::new(&CHECK, group, None, Verdict::Fault);
-    let has_file_streams = losses.iter().any(|loss| loss.has_file_streams());
-    let has_orphans = losses.iter().any(|loss| loss.has_orphans());
+    let has_deleted_orphans = losses.iter().any(|loss| loss.has_orphans());
+    let has_orphans = has_deleted_orphans || orphans.is_some_and(|it| !it.is_partial);
     let cause = if has_orphans { ProbableCause::OrphansDeleted } else { ProbableCause::MessagesLost };
     let mut result = fault(result, cause, words.join(", and "), because.concat());
     if has_orphans {
-        result.problem.brief_words.push("the servers have deleted streams".to_owned());
+        let verb = if has_deleted_orphans { "have deleted" } else { "may delete" };
+        result.problem.brief_words.push(format!("the servers {verb} streams"));
     }
-    if has_file_streams || losses.iter().any(|loss| inventory.confirms_orphans(loss)) {
+    // The streams that the log still has need a moment to start their Raft nodes, so orphans take a second refresh.
+    let proven_ns = orphans.and_then(|it| it.proven_ns);
+    if losses.iter().any(|loss| loss.is_critical() || inventory.confirms_orphans(loss))
+        || proven_ns.is_some_and(|ns| ns != inventory.taken_ns)
+    {
         result.severity = Severity::Critical;
     }
     // A consumer that is ahead can keep the alert open long after the critical losses have expired.
-    result.problem.rules_out_critical = !has_orphans && !has_file_streams;
-    let since = losses.first().map(|oldest| Stamp::at_wall(oldest.found_ns, now));
+    result.problem.rules_out_critical =
+        result.severity != Severity::Critical && !has_orphans && orphans.is_none();
+    let found = || losses.iter().map(|loss| loss.found_ns).chain(proven_ns);
+    let since = found().min().map(|ns| Stamp::at_wall(ns, now));
     // Withdrawing the caution against restarts needs an event too.
-    result.problem.occurrence =
-        losses.last().map(|newest| newest.found_ns.unsigned_abs() + u64::from(has_orphans));
+    result.problem.occurrence = found().max().map(|ns| ns.unsigned_abs() + u64::from(has_orphans));
     Some(result.since(since))
 }
 
@@ -85,7 +93,7 @@ fn of_streams(losses: &[&MessageLoss], names: bool) -> Option<(String, Vec<Strin
     let count = count.saturating_sub((labels.len() - BTreeSet::from_iter(&labels).len()) as u64);
     let mut named: Vec<&LostStream> = losses.iter().rev().flat_map(|loss| &loss.named).collect();
     // The headline must name a stream that makes the alert critical.
-    named.sort_by_key(|stream| !stream.was_orphan && !stream.in_files);
+    named.sort_by_key(|stream| !stream.was_orphan && !stream.is_critical());
     named.truncate(NAMED_MAX);
     let first = named.first()?;
     let streams = if names { some_names(&first.label, count) } else { counted(count, "stream") };
@@ -96,6 +104,16 @@ fn of_streams(losses: &[&MessageLoss], names: bool) -> Option<(String, Vec<Strin
         format!("{name}: {}", describe_lost_stream(stream))
     });
     Some((format!("{streams} {what}"), because.collect()))
+}
+
+/// Returns the headline and the reasons for the streams that the meta log may no longer have.
+fn of_orphans(orphans: &Orphans, inventory: &Inventory, names: bool) -> Option<(String, Vec<String>)> {
+    let (count, mut labels) =
+        (orphans.keys().len() as u64, orphans.keys().map(|it| it.label(&inventory.accounts)));
+    let first = labels.next()?;
+    let streams = if names { some_names(&first, count) } else { counted(count, "stream") };
+    let because = "the meta log has gone backwards, and the servers delete a stream that it lacks after 30 s";
+    Some((format!("the servers may delete {streams} as orphans"), vec![because.to_owned()]))
 }
 
 /// Returns the headline and the reasons for the consumers that are ahead of their streams.

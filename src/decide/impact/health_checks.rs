@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::base::name::Name;
 use crate::base::stamp::Stamp;
 use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
+use crate::observe::inventory::StreamRecords;
 use crate::observe::view::ClusterView;
 
 /// The interval between rounds of health checks. A fault must then last for 30 s, so its alert fires within a
@@ -31,8 +32,16 @@ pub(crate) struct HealthRound {
     pub(crate) targets: Vec<TargetServer>,
 }
 
-/// The health check responses by server ID, or the reason why connecting failed.
-pub(crate) type HealthResponses = Result<BTreeMap<Name, HealthResponse>, String>;
+/// The results of a round, or the reason why connecting failed.
+pub(crate) type HealthResponses = Result<HealthResults, String>;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HealthResults {
+    /// The response of each server, by server ID.
+    pub(crate) servers: BTreeMap<Name, HealthResponse>,
+    /// The streams that the servers listed for their checks, by group key.
+    pub(crate) streams: BTreeMap<Name, StreamRecords>,
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct HealthResponse {
@@ -79,7 +88,8 @@ impl HealthRounds {
         self.new_errors.retain(|run| runs.contains(run));
         targets.retain(|target| {
             let ServerHealthState { skips, .. } = self.servers.entry(target.run.clone()).or_default();
-            std::mem::replace(skips, skips.saturating_sub(1)) == 0
+            // A version that gets no health check has nothing to back off from, and must still list its streams.
+            std::mem::replace(skips, skips.saturating_sub(1)) == 0 || target.health_method().is_err()
         });
         Some(HealthRound { targets })
     }
@@ -89,7 +99,7 @@ impl HealthRounds {
     pub(super) fn handle_responses(&mut self, responses: HealthResponses, now: Stamp) -> Option<Name> {
         let group = self.in_flight.take()?;
         self.next = Some(now.plus(if responses.is_ok() { EVERY } else { RETRY }));
-        for (run, HealthResponse { check, took }) in responses.unwrap_or_default() {
+        for (run, HealthResponse { check, took }) in responses.unwrap_or_default().servers {
             let Some(server) = self.servers.get_mut(&run) else { continue };
             server.failures =
                 if check.is_ok() && took < SLOW { 0 } else { server.failures.saturating_add(1) };

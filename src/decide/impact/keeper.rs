@@ -71,6 +71,8 @@ pub(crate) struct InventoryKeeper {
     pub(crate) options: InventoryOptions,
     inventories: Inventories,
     inherited_losses: BTreeMap<Name, Vec<MessageLoss>>,
+    /// The inventories of the watchers that this one has displaced. Each is merged after our next refresh.
+    displaced: Inventories,
     reports: AssetReports,
     schedules: BTreeMap<Name, RefreshSchedule>,
     /// Whether the inventories have changed enough to be saved and sent to the other watchers.
@@ -89,6 +91,8 @@ struct RefreshSchedule {
     /// The server IDs of the peers that were responding when the refresh began; empty before the first
     /// refresh.
     runs: Vec<Name>,
+    /// The server ID of the meta leader at that time.
+    leader: Option<Name>,
     /// How many consecutive inventory refreshes failed to get a reply from some server.
     failures: u32,
 }
@@ -136,6 +140,20 @@ impl InventoryKeeper {
         }
     }
 
+    /// Keeps the inventories of watchers that began without state. Ours must first be compared with the servers, but
+    /// theirs are better for a server that is down.
+    pub(crate) fn add_displaced(&mut self, inventories: Inventories) {
+        for (key, theirs) in inventories {
+            if let Some(ours) = self.inventories.get_mut(&key) {
+                ours.suspects_loss = true;
+                self.displaced.insert(key, theirs);
+            } else {
+                self.inventories.insert(key, theirs);
+            }
+            self.changed = true;
+        }
+    }
+
     /// Records the losses behind another watcher's META_109 alert. Our inventory lacks them if that watcher was
     /// active at the same time as this one, or was lost before it had sent its inventory.
     pub(crate) fn inherit_losses(&mut self, group: &Name, losses: &[MessageLoss]) {
@@ -165,6 +183,11 @@ impl InventoryKeeper {
         let loss = self.inventories.get_mut(group)?.total_loss.take()?;
         self.changed = true;
         Some(loss)
+    }
+
+    /// Returns true once after a refresh has shown that this group has deleted all its streams.
+    pub(crate) fn take_deleted_all(&mut self, group: &Name) -> bool {
+        self.inventories.get_mut(group).is_some_and(|it| std::mem::take(&mut it.has_deleted_all))
     }
 
     /// Discards the inventories of groups that belong to another system.
@@ -229,7 +252,7 @@ impl InventoryKeeper {
         });
         self.schedules.retain(|key, _| view.group(key).is_some());
         let times = view.groups.iter().filter(|group| group.answering > 0).map(|group| {
-            let first = || RefreshSchedule { ended: now, runs: Vec::new(), failures: 0 };
+            let first = || RefreshSchedule { ended: now, runs: Vec::new(), leader: None, failures: 0 };
             let schedule = self.schedules.entry(group.key.clone()).or_insert_with(first);
             let pause = schedule.pause(group, self.inventories.get(&group.key), &self.health_rounds);
             (schedule.ended.plus(pause.min(every)), group)
@@ -237,7 +260,8 @@ impl InventoryKeeper {
         let (_, group) = times.filter(|(due, _)| now.has_reached(*due)).min_by_key(|(due, _)| *due)?;
         let runs: Vec<Name> = TargetServer::all_of(group).into_iter().map(|it| it.run).collect();
         self.health_rounds.inventory_started(&runs);
-        self.schedules.get_mut(&group.key)?.runs = runs;
+        let schedule = self.schedules.get_mut(&group.key)?;
+        (schedule.runs, schedule.leader) = (runs, leader_of(group).cloned());
         self.refreshing = true;
         // An inventory that was adopted since the last poll doesn't know yet that its servers have restarted.
         if let Some(inventory) = self.inventories.get_mut(&group.key) {
@@ -258,6 +282,9 @@ impl InventoryKeeper {
     }
 
     pub(crate) fn health_checked(&mut self, responses: HealthResponses, now: Stamp) {
+        for (group, listed) in responses.iter().flat_map(|it| &it.streams) {
+            self.changed |= self.inventories.get_mut(group).is_some_and(|it| it.add_listing(listed));
+        }
         let failure = responses.as_ref().err().cloned();
         if let Some(group) = self.health_rounds.handle_responses(responses, now) {
             self.task_health.record(RecurringTask::Connect, &group, failure, now);
@@ -280,12 +307,20 @@ impl InventoryKeeper {
         self.task_health.record(RecurringTask::TakeInventory, &group, failures.into_iter().next(), now);
         // Two refreshes can end without a poll between them.
         inventory.total_loss = inventory.total_loss.or_else(|| self.inventories.get(&group)?.total_loss);
+        if let Some(displaced) = self.displaced.remove(&group) {
+            inventory.add_newer(&displaced);
+        }
         self.inventories.insert(group, inventory);
         self.changed = true;
         let failures = schedule.failures;
         self.add_inherited_losses();
         failures
     }
+}
+
+fn leader_of(group: &GroupView) -> Option<&Name> {
+    let leader = group.peers.iter().find(|peer| group.led && peer.leader && peer.answer == Answer::Member);
+    leader.map(|peer| &peer.server_id)
 }
 
 impl RefreshSchedule {
@@ -321,6 +356,8 @@ impl RefreshSchedule {
             && inventory.placements.iter().any(|placement| placement.members.len() > 1);
         let pauses = [
             health.has_new_errors(&targets).then_some(PAUSE_MIN),
+            // The log of a new leader shows whether the servers are about to delete their streams as orphans.
+            leader_of(group).filter(|run| self.leader.as_ref() != Some(run)).map(|_| quick),
             hides_errors.then_some(seldom.max(FOR_WRITE_ERRORS)),
             self.runs.is_empty().then_some(AFTER_TAKEOVER),
             stalls.chain(faults).min().map(|lasted| quick.max(lasted / CATCH_UP_FACTOR)),

@@ -319,7 +319,7 @@ impl<'a> RemainingReplicas<'a> {
             // blocking would refuse every stop.
             Some(Change::Created) if size >= REPLICATED && !self.is_being_filled() => return None,
             Some(Change::Created) => self.is_being_filled(),
-            Some(Change::Members | Change::Deleted) => true,
+            Some(Change::Restoring | Change::Members | Change::Deleted) => true,
             None => false,
         };
         if size >= REPLICATED && !is_changing {

@@ -111,7 +111,7 @@ impl GroupSnapshots {
         streams.into_iter().any(|stream| match stream.change {
             Some(Change::Deleted) => true,
             Some(Change::Created) => false,
-            Some(Change::Members) | None => {
+            Some(Change::Restoring | Change::Members) | None => {
                 let is_unhealthy = |state| ![ReplicaState::InSync, ReplicaState::Offline].contains(&state);
                 between(stream.created_ns, stream.listed_ns) < SHORT_LIVED_MAX
                     && stream.members(is_unhealthy).next().is_some()

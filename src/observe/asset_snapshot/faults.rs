@@ -305,8 +305,13 @@ impl FaultReports {
         }
     }
 
+    /// Whether the server's health check names this replica, or may have skipped it because of another error.
+    pub(crate) fn may_name(&self, server: PeerId, key: &AssetKey) -> bool {
+        self.checks.get(&server).is_some_and(Result::is_ok) && !self.has_passed(server, key)
+    }
+
     /// Whether the server's health check covered its replica of `key` and found no error.
-    fn has_passed(&self, server: PeerId, key: &AssetKey) -> bool {
+    pub(crate) fn has_passed(&self, server: PeerId, key: &AssetKey) -> bool {
         // If a stream is unhealthy, the server skips checking its consumers.
         let reports_error =
             |check: &HealthCheck| [key, &key.stream()].iter().any(|it| check.health_errors.contains_key(it));

@@ -44,6 +44,8 @@ pub(crate) struct FakeCluster {
     pub(crate) followers_list_peers: bool,
     /// Whether the meta group has no leader.
     pub(crate) leaderless: bool,
+    /// The term and the length of the meta log. `None` makes its `RAFTZ` requests fail.
+    pub(crate) meta_log: Option<[u64; 2]>,
     /// The servers that host each `STREAM` or `STREAM/consumer`. A consumer named `watch…` is ephemeral.
     pub(crate) assets: BTreeMap<String, Vec<u8>>,
     /// Overrides for the replies: the server, the stream, a JSON pointer into the stream's details, and the
@@ -93,6 +95,7 @@ impl FakeCluster {
             followers_list_peers: true,
             connected_to: "",
             leaderless: false,
+            meta_log: None,
             assets,
             changes,
             version,
@@ -267,6 +270,18 @@ impl FakeCluster {
             snapshot.add_voters(target, ["AKEY".into()], reply);
         }
         snapshot
+    }
+
+    /// Adds the `RAFTZ` replies of these servers about the meta group.
+    pub(crate) fn find_meta_log(&self, snapshot: &mut AssetSnapshot, targets: &[TargetServer]) {
+        let leader = (1..=self.size).find(|it| !self.dead.contains(it) && !self.leaderless).map(peer);
+        let nodes = targets.iter().filter_map(|target| {
+            let [term, index] = self.meta_log?;
+            let node = json!({"id": target.peer, "leader": leader, "quorum_needed": self.size / 2 + 1, "term": term,
+                "committed": index, "pindex": index});
+            Some((target, api_reply(target, &json!({"SYS": {"_meta_": node}}))))
+        });
+        snapshot.add_meta_nodes(nodes);
     }
 
     /// Adds a `HEALTHZ` reply for each of these streams to the snapshot.

@@ -46,6 +46,11 @@ impl TargetServer {
             _ => Err("health checks are skipped on servers before 2.11.5".to_owned()),
         }
     }
+
+    /// Whether this server's health check names a consumer that it has failed to load.
+    pub(crate) fn checks_consumers(&self) -> bool {
+        self.health_method() == Ok(HealthMethod::Accounts)
+    }
 }
 
 impl HealthPlan {

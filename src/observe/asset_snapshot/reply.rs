@@ -18,7 +18,7 @@ use super::{
 };
 use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
 use crate::base::stamp::parse_wall_ns;
-use crate::observe::wire::version::undoes_rollups;
+use crate::observe::wire::version::{dates_first_message_itself, undoes_rollups};
 
 /// The size limit for a decompressed reply: enough for some 200,000 replicas with their configurations.
 const BYTES_MAX: u64 = 256 << 20;
@@ -436,16 +436,13 @@ impl AssetSnapshot {
             }
             let work = delivered.consumer_seq.saturating_add(ack_floor.consumer_seq);
             let position = [delivered.consumer_seq, delivered.stream_seq, ack_floor.consumer_seq];
-            asset.add(server, own, &State::default(), (work, position), now_ns);
+            asset.add(target, own, &State::default(), (work, position), [0, now_ns]);
         }
         let is_for_mqtt = key.stream.starts_with("$MQTT_");
         let asset = self.assets.entry(key).or_default();
         asset.settings.is_for_mqtt = is_for_mqtt;
-        asset.newest_ns = asset.newest_ns.max(wall_ns(state.last_ts.as_deref()));
         let work = state.last_seq.saturating_mul(2).saturating_sub(state.messages);
-        asset.add(server, cluster, &state, (work, [0; 3]), now_ns);
-        asset.created_ns = asset.created_ns.max(wall_ns(created.as_deref()));
-        asset.listed_ns = asset.listed_ns.max(now_ns);
+        asset.add(target, cluster, &state, (work, [0; 3]), [wall_ns(created.as_deref()), now_ns]);
         if let Some(config) = config {
             asset.settings.add(&config);
             asset.settings.may_undo_rollups |= config.allow_rollup_hdrs
@@ -525,14 +522,14 @@ impl StreamSettings {
 impl Asset {
     fn add(
         &mut self,
-        server: PeerId,
+        target: &TargetServer,
         cluster: Cluster,
         state: &State,
         (work, position): (u64, [u64; 3]),
-        now_ns: i64,
+        [created_ns, now_ns]: [i64; 2],
     ) {
         self.migrating |= cluster.desired.is_some();
-        let first_ns = state.first_ns();
+        let (server, first_ns) = (target.peer, state.first_ns());
         self.replicas.reserve_exact(1);
         self.replicas.push(Replica {
             server,
@@ -556,6 +553,11 @@ impl Asset {
             subjects: state.num_subjects,
             oldest_age_ns: if first_ns > 0 { now_ns.saturating_sub(first_ns).max(0) } else { 0 },
             first_ns,
+            // No purge or expiry has moved a first sequence of 1.
+            has_common_first_ns: state.first_seq == 1 || !dates_first_message_itself(target.version.as_str()),
+            last_ns: wall_ns(state.last_ts.as_deref()),
+            created_ns,
+            listed_ns: now_ns,
             work,
             position,
         });

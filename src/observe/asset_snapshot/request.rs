@@ -126,6 +126,10 @@ impl TargetServer {
         self.addressed(json!({"account": account}))
     }
 
+    pub(crate) fn meta_node_request(&self) -> String {
+        self.addressed(json!({"group": "_meta_"}))
+    }
+
     /// Returns the `HEALTHZ` payload for one stream; `None` if the check could modify this server.
     pub(crate) fn health_request(&self, key: &AssetKey, is_replicated: bool) -> Option<String> {
         version::healthz_is_read_only(self.version.as_str(), is_replicated)

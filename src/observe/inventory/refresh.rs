@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use data_loss::GoneStream;
 
-use super::losses::{OrphanSearch, Orphans, SurvivorSearch};
+use super::losses::{EmptiedReplica, OrphanSearch, Orphans, SurvivorSearch};
 use super::{
-    BROKEN_AFTER, CatchUpBacklog, ConsumersAhead, Inventory, LOSS_SHOWN, MessageLoss, Placement, ReplicaHost,
-    StreamSequences,
+    BROKEN_AFTER, CLOCK_MARGIN, CatchUpBacklog, ConsumersAhead, Inventory, LOSS_SHOWN, MessageLoss,
+    Placement, ReplicaHost, StreamRecords,
 };
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, between};
@@ -122,20 +122,19 @@ impl InventoryRefresh {
         }
         let orphans = builder.record_deleted_orphans().map(Arc::new);
         builder.record_restart_losses();
-        builder.keep_vanished_sequences();
-        // A consumer that no server lists counts as deleted, with two exceptions. Its stream may be unlisted
-        // too but still in the inventory. Or its stream is listed, but each of the consumer's servers is
-        // silent or has no meta leader.
+        builder.keep_vanished_records();
         for (key, placement) in consumers {
-            let would_list = |peer| snapshot.servers.get(peer).is_some_and(|server| server.has_meta_leader);
-            let is_hidden =
-                snapshot.assets.contains_key(&key.stream()) && !placement.members.iter().any(would_list);
-            if (is_hidden && !self.is_stranded(placement)) || kept.contains(&key.stream()) {
+            if kept.contains(&key.stream()) || self.may_have_consumer(&key, placement, snapshot) {
                 builder.add_unlisted(key, placement);
             }
         }
         let inventory = builder.finish(later, orphans);
         RefreshResult { group: self.group, inventory, failures }
+    }
+
+    /// Returns the peers in a snapshot, including those that have no streams to list.
+    pub(crate) fn responding(&self, snapshot: &AssetSnapshot) -> Vec<TargetServer> {
+        snapshot.servers.keys().filter_map(|peer| self.target(*peer)).cloned().collect()
     }
 
     fn is_member(&self, peer: &PeerId) -> bool {
@@ -186,7 +185,7 @@ struct InventoryBuilder<'a> {
     backlogs: BTreeMap<PeerId, CatchUpBacklog>,
     /// The servers of each stream that was listed by less than a quorum, so that its last sequence is unknown.
     uncompared: BTreeSet<PeerId>,
-    sequences: StreamSequences,
+    records: StreamRecords,
     ahead: ConsumersAhead,
     /// Whether all servers have restarted since the streams were last accounted for.
     is_after_full_restart: bool,
@@ -201,8 +200,11 @@ struct InventoryBuilder<'a> {
     in_doubt: BTreeSet<PeerId>,
     /// Whether a server has denied a stream that had messages. It may only have yet to replay the meta log.
     has_unassigned: bool,
-    /// The servers that hold an R1 file stream.
-    sole_hosts: BTreeSet<PeerId>,
+    /// The servers that hold an R1 file stream, each with the time of the oldest message in those streams.
+    sole_hosts: BTreeMap<PeerId, i64>,
+    emptied: Vec<EmptiedReplica>,
+    /// Whether the meta log has gone backwards since the last inventory; `None` if a position is unknown.
+    has_lost_log: Option<bool>,
     youngest_empty: Option<Duration>,
     voters_unchecked: bool,
 }
@@ -226,6 +228,13 @@ impl<'a> InventoryBuilder<'a> {
         let Inventory { orphans, continuity, taken_ns, .. } = &refresh.before;
         // Nothing else would clear R1 streams that were mistaken for orphans.
         let orphans = orphans.as_deref().filter(|it| between(it.seen_ns, now_ns) < LOSS_SHOWN);
+        // Another group can take over the name of a retired one.
+        let is_same_group = snapshot.servers.keys().any(|peer| refresh.before.hosts.contains_key(peer));
+        let old_log = refresh.before.meta_log.as_ref().filter(|_| is_same_group);
+        let has_lost_log =
+            snapshot.meta_log.as_ref().zip(old_log).map(|(log, old)| log.has_gone_back_from(old));
+        let lost_log_ns = old_log.filter(|_| has_lost_log == Some(true)).map(|it| it.seen_ns);
+        let lost_log_ns = lost_log_ns.map(|ns| Stamp::new(0, ns).plus(CLOCK_MARGIN).wall_ns());
         Self {
             failed: failed.flat_map(|it| it.keys().map(move |key| (key, it))).collect(),
             refresh,
@@ -236,18 +245,20 @@ impl<'a> InventoryBuilder<'a> {
             accounts: snapshot.accounts.clone(),
             backlogs: BTreeMap::new(),
             uncompared: BTreeSet::new(),
-            sequences: StreamSequences::default(),
+            records: StreamRecords::default(),
             ahead: ConsumersAhead::default(),
             is_after_full_restart: refresh.before.continuity.is_broken(snapshot),
             has_kept_quorum: refresh.has_kept_quorum(snapshot),
             gone: Vec::new(),
             awaits_streams: false,
             survivors: continuity.survivors,
-            orphans: OrphanSearch::new(orphans.cloned(), continuity.seen_ns.max(*taken_ns)),
+            orphans: OrphanSearch::new(orphans.cloned(), continuity.seen_ns.max(*taken_ns), lost_log_ns),
             loss: MessageLoss { found_ns: now_ns, ..MessageLoss::default() },
             in_doubt: BTreeSet::new(),
             has_unassigned: false,
-            sole_hosts: BTreeSet::new(),
+            sole_hosts: BTreeMap::new(),
+            emptied: Vec::new(),
+            has_lost_log,
             youngest_empty: None,
             voters_unchecked: false,
         }
@@ -314,18 +325,22 @@ impl<'a> InventoryBuilder<'a> {
     fn add_listed(&mut self, asset: &JudgedAsset<'_>, later: &AssetSnapshot) {
         self.place(asset.key.clone(), asset.replicas.keys().copied().collect(), self.condition(asset));
         if asset.key.consumer.is_none() {
-            let Inventory { sequences, continuity, .. } = &self.refresh.before;
-            self.survivors.add_listed(asset, sequences.before_recreation(asset), continuity.seen_ns);
+            let Inventory { records, continuity, .. } = &self.refresh.before;
+            self.survivors.add_listed(asset, records.before_recreation(asset), continuity.seen_ns);
         }
-        if asset.change == Some(Change::Created) {
-            return self.sequences.keep(asset.key, &self.refresh.before.sequences);
+        if [Some(Change::Created), Some(Change::Restoring)].contains(&asset.change) {
+            return self.records.keep(asset.key, &self.refresh.before.records);
         }
         self.voters_unchecked |= asset.uncounted != RaftzSupport::Optional;
         if asset.key.consumer.is_some() {
             return;
         }
         if asset.replicas.len() == 1 && !asset.in_memory {
-            self.sole_hosts.extend(asset.replicas.keys());
+            // A mirror copies the old timestamps of its origin.
+            let oldest_ns = asset.oldest_ns.filter(|_| !asset.is_mirror).unwrap_or(i64::MAX);
+            for peer in asset.replicas.keys() {
+                self.sole_hosts.entry(*peer).and_modify(|ns| *ns = oldest_ns.min(*ns)).or_insert(oldest_ns);
+            }
         }
         CatchUpBacklog::add(&mut self.backlogs, asset, self.now_ns);
         let has_listed =
@@ -334,7 +349,7 @@ impl<'a> InventoryBuilder<'a> {
             self.uncompared.extend(asset.replicas.keys());
         }
         self.look_for_loss(asset, later);
-        self.orphans.add_listed(asset, |peer| {
+        self.orphans.add_listed(asset, &self.refresh.before.records, |peer| {
             !self.has_kept_quorum
                 && self.snapshot.servers.get(&peer).is_some_and(|it| !self.refresh.has_stayed(peer, &it.run))
         });
@@ -351,7 +366,7 @@ impl<'a> InventoryBuilder<'a> {
             self.backlogs.remove(&peer).map(|it| it.after(earlier.and_then(|it| it.backlog.as_deref())));
         let conditions = || self.placements.keys().map(|(members, condition, _)| (members, condition));
         let unsafe_version =
-            refresh.unsafe_version(peer).filter(|_| self.sole_hosts.contains(&peer)).cloned();
+            refresh.unsafe_version(peer).filter(|_| self.sole_hosts.contains_key(&peer)).cloned();
         let returned_ns = known.and_then(|_| earlier.map_or(Some(self.now_ns), |it| it.returned_ns));
         ReplicaHost {
             listed_ns: self.now_ns,
@@ -373,8 +388,7 @@ impl<'a> InventoryBuilder<'a> {
             }),
             unsafe_version,
             emptied_ns: self
-                .loss
-                .has_emptied(&server.run)
+                .has_emptied(peer)
                 .then_some(self.now_ns)
                 .or(earlier.and_then(|it| it.emptied_ns)),
             run,
@@ -382,12 +396,20 @@ impl<'a> InventoryBuilder<'a> {
     }
 
     fn finish(mut self, later: &AssetSnapshot, orphans: Option<Arc<Orphans>>) -> Inventory {
+        let has_deleted_all = self.placements.is_empty()
+            && self.has_lost_log == Some(false)
+            && self.refresh.before.long_meta_log().is_some();
         let (continuity, total_loss) = self.finish_restart();
         let (before, taken_ns) = (&self.refresh.before, self.now_ns);
         let mut hosts = before.hosts.clone();
         hosts.retain(|peer, _| self.refresh.is_member(peer));
         let servers = &self.snapshot.servers;
         hosts.extend(servers.iter().map(|(peer, server)| (*peer, self.host(*peer, server, later))));
+        let mut meta_log = self.snapshot.meta_log.as_ref().or(before.meta_log.as_ref()).cloned();
+        if let (Some(log), Some(old), Some(false)) = (&mut meta_log, &before.meta_log, self.has_lost_log) {
+            // A leader that has just been elected doesn't know yet how much is committed.
+            log.committed = log.committed.max(old.committed);
+        }
         let placements = self.placements.into_iter();
         let recent = before.losses.iter().filter(|loss| between(loss.found_ns, taken_ns) < LOSS_SHOWN);
         let recent = recent.map(|loss| self.orphans.revise(loss.clone()));
@@ -406,15 +428,18 @@ impl<'a> InventoryBuilder<'a> {
             voters_unchecked: self.voters_unchecked,
             health_unchecked: self.snapshot.faults.unchecked().collect(),
             peer_names: self.snapshot.peer_names.clone(),
-            suspects_loss: self.sequences.has_unconfirmed_loss()
+            suspects_loss: self.records.has_unconfirmed_loss()
+                || self.has_lost_log == Some(true)
                 || self.ahead.has_unconfirmed_loss()
                 || self.loss.has_orphans()
                 || self.has_unassigned,
             consumers_ahead: Arc::new(self.ahead),
             continuity,
             orphans,
-            total_loss,
-            sequences: Arc::new(self.sequences),
+            total_loss: total_loss.filter(|_| !has_deleted_all),
+            has_deleted_all,
+            meta_log,
+            records: Arc::new(self.records),
             losses: recent.chain((self.loss.streams > 0).then_some(self.loss)).collect(),
             in_doubt: self.in_doubt,
             youngest_empty: self.youngest_empty,

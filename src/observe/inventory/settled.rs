@@ -33,7 +33,7 @@ impl Inventory {
             let is_running = peer.answer == Answer::Member && !peer.outsider;
             is_running && self.hosts.contains_key(&peer.id) && self.measured(peer).is_none()
         };
-        let pages = |loss: &MessageLoss| loss.has_orphans() || loss.has_file_streams();
+        let pages = |loss: &MessageLoss| loss.has_orphans() || loss.is_critical();
         if self.orphans.as_ref().is_some_and(|it| between(it.seen_ns, now_ns) < LOSS_SHOWN) {
             Some(Doubt::Orphans)
         } else if self.total_loss.is_some() || self.recent_losses(now_ns).any(pages) {
@@ -67,8 +67,8 @@ impl Inventory {
     /// after this inventory was taken.
     pub(crate) fn fallen_from(&self, stream: &JudgedAsset<'_>) -> Option<u64> {
         let is_comparable = stream.key.consumer.is_none() && !stream.in_memory && !stream.is_mirror;
-        self.sequences.last(stream.key).filter(|earlier| {
-            is_comparable && *earlier > stream.sequence && !self.sequences.was_recreated(stream)
+        self.records.last(stream.key).filter(|earlier| {
+            is_comparable && *earlier > stream.sequence && self.records.before_recreation(stream).is_none()
         })
     }
 }

@@ -30,7 +30,7 @@ pub(crate) struct AssetCondition {
 
 impl AssetCondition {
     pub(crate) fn of(asset: &JudgedAsset<'_>) -> Self {
-        if matches!(asset.change, Some(Change::Created | Change::Deleted)) {
+        if matches!(asset.change, Some(Change::Created | Change::Restoring | Change::Deleted)) {
             return Self::default();
         }
         let states = asset.replicas.iter().map(|(peer, replica)| (*peer, replica.state));

@@ -179,6 +179,13 @@ impl Stores {
         }
     }
 
+    /// Forgets that a group's peers came back empty, because the inventory has shown that its streams were deleted.
+    pub(crate) fn excuse_empty_stores(&mut self, group: &Name) {
+        let Some(known) = self.groups.get_mut(group) else { return };
+        known.forget_streams();
+        known.loss.take_if(|loss| !loss.is_over);
+    }
+
     /// Returns the most recent case in which this group lost all its streams.
     pub(crate) fn loss(&self, group: &Name) -> Option<&LostStores> {
         self.groups.get(group)?.loss.as_ref()
@@ -222,9 +229,13 @@ impl GroupStores {
             && group.quorum.is_some_and(|quorum| running >= quorum)
             && group.peers.iter().all(has_no_streams)
         {
-            for member in self.members.values_mut() {
-                (member.stored, member.is_emptied) = Default::default();
-            }
+            self.forget_streams();
+        }
+    }
+
+    fn forget_streams(&mut self) {
+        for member in self.members.values_mut() {
+            (member.stored, member.is_emptied) = Default::default();
         }
     }
 

@@ -148,6 +148,11 @@ pub(crate) fn undoes_rollups(text: &str) -> bool {
     numbers(text).is_some_and(|it| it < (2, 11, 0))
 }
 
+/// Whether healthy replicas of this version can differ in `first_ts`, after a purge up to a skipped sequence.
+pub(crate) fn dates_first_message_itself(text: &str) -> bool {
+    numbers(text).is_some_and(|it| it < (2, 11, 7))
+}
+
 /// Whether a server sends its `STATSZ` every 10 s, and not every 30 s.
 pub(crate) fn has_frequent_heartbeats(text: &str) -> bool {
     version(text) >= Some((2, 10, 21, true))

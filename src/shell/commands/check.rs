@@ -166,8 +166,14 @@ async fn check_health(
         return HealthChecks::default();
     }
     let checks = async {
-        let responses = health::list_and_check(handle, &targets, Clock::new(), HEALTH_TIMEOUT).await;
-        responses.into_iter().map(|response| response.check).collect()
+        // A server that gets no health check need not list its streams for one.
+        let checked = Vec::from_iter(targets.iter().filter(|it| it.health_method().is_ok()).cloned());
+        let mut results = health::list_and_check(handle, &checked, Clock::new(), HEALTH_TIMEOUT).await;
+        let check = |target: &TargetServer| {
+            target.health_method()?;
+            results.servers.remove(&target.run).ok_or("it has the ID of another server")?.check
+        };
+        targets.iter().map(check).collect()
     };
     let checks = timeout(left.unwrap_or(Duration::MAX), checks).await;
     let checks = checks.unwrap_or_else(|_| {

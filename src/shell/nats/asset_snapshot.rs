@@ -132,6 +132,26 @@ impl AssetLister {
         }
     }
 
+    /// Adds the position of the meta log to `snapshot`. The replies are small, so all servers are asked at once.
+    pub(super) async fn find_meta_log(&mut self, snapshot: &mut AssetSnapshot, targets: &[TargetServer]) {
+        let can_ask = snapshot.raftz_failure.is_none();
+        let targets =
+            Vec::from_iter(targets.iter().filter(|it| can_ask && it.raftz() != RaftzSupport::Absent));
+        let (client, subject, limit) =
+            (self.link.client.clone(), Question::Raft.subject(), self.reply_timeout);
+        let requests = targets
+            .iter()
+            .map(|it| send_request(&client, &subject, it.meta_node_request(), &it.run, false, limit));
+        let replies = tokio::select! {
+            biased;
+            replies = join_all(requests) => replies,
+            _ = self.connection_failure(&subject) => Vec::new(),
+        };
+        snapshot.add_meta_nodes(
+            targets.into_iter().zip(replies).filter_map(|(target, reply)| Some((target, reply.ok()?))),
+        );
+    }
+
     /// Adds the Raft groups in a server's system account to `snapshot`. The request selects that account with an
     /// empty account name.
     pub(super) async fn add_system_groups(&mut self, snapshot: &mut AssetSnapshot, target: &TargetServer) {

@@ -16,10 +16,11 @@ use super::connect::FailoverHandle;
 use super::request::{first_reply, reply_from, run_blocking};
 use crate::base::name::{Name, bytes, is_subject};
 use crate::decide::diagnosis::Question;
-use crate::decide::impact::{HealthResponse, HealthResponses, HealthRound};
+use crate::decide::impact::{HealthResponse, HealthResponses, HealthResults, HealthRound};
 use crate::observe::asset_snapshot::{
     ApiReply, AssetListReply, AssetSnapshot, Gateways, HealthCheck, HealthPlan, ListDetail, TargetServer,
 };
+use crate::observe::inventory::StreamRecords;
 use crate::shell::clock::Clock;
 
 /// How many servers are queried at once. Their replies together must stay below `max_pending`.
@@ -74,7 +75,7 @@ impl Requester {
         group: &[TargetServer],
         detail: ListDetail,
         clock: Clock,
-    ) -> Vec<HealthResponse> {
+    ) -> (Vec<HealthResponse>, AssetSnapshot) {
         let (mut snapshot, mut failures) = (AssetSnapshot::new(clock.now()), Vec::new());
         for (target, list) in group.iter().zip(of_each(group, |target| self.list(target, detail)).await) {
             failures.push(list.as_ref().and_then(|list| list.as_ref().err().cloned()));
@@ -85,10 +86,10 @@ impl Requester {
             })
             .await;
         }
-        let snapshot = &snapshot;
+        let listed = &snapshot;
         let checks = of_each(group, |target| async move {
             let began = clock.now();
-            (self.check(target, snapshot, HealthErrors::Lasting).await, clock.now().since(began))
+            (self.check(target, listed, HealthErrors::Lasting).await, clock.now().since(began))
         });
         // If listing a server's assets failed, treat its health check as failed too, because some accounts may
         // not have been checked.
@@ -96,17 +97,17 @@ impl Requester {
             check: check.and_then(|check| failure.map_or(Ok(check), Err)),
             took,
         };
-        checks.await.into_iter().zip(failures).map(response).collect()
+        (checks.await.into_iter().zip(failures).map(response).collect(), snapshot)
     }
 
     /// Requests a server's streams and, depending on `detail`, its consumers. Returns `None` if the server has
-    /// none, or if its health can't be checked.
+    /// none.
     async fn list(
         &self,
         target: &TargetServer,
         detail: ListDetail,
     ) -> Option<Result<AssetListReply, String>> {
-        target.health_method().ok().filter(|_| target.totals != Some((0, 0)))?;
+        (target.totals != Some((0, 0))).then_some(())?;
         let requesting = async {
             self.check_reply_fits(target).await?;
             self.request_api(PING_JSZ, target.list_request(detail), &target.run).await
@@ -225,29 +226,29 @@ pub(super) async fn round(
     limit: Duration,
 ) -> HealthResponses {
     let link = observing.open_sibling("inventory").await.map_err(|failure| failure.to_string())?;
-    let responses = list_and_check(&link.failover_handle(), &round.targets, clock, limit).await;
-    Ok(round.targets.iter().map(|target| target.run.clone()).zip(responses).collect())
+    Ok(list_and_check(&link.failover_handle(), &round.targets, clock, limit).await)
 }
 
 /// Lists the streams of these servers and checks their health. Listing consumers is more expensive, so the
-/// check is repeated with them only if `HealthCheck::need_consumers` requires it. Returns the results in the
-/// order of `targets`.
+/// check is repeated with them only if `HealthCheck::need_consumers` requires it.
 pub(crate) async fn list_and_check(
     link: &FailoverHandle,
     targets: &[TargetServer],
     clock: Clock,
     limit: Duration,
-) -> Vec<HealthResponse> {
+) -> HealthResults {
     let requester = Requester::new(link.clone(), limit);
-    let mut responses = Vec::new();
+    let mut results = HealthResults::default();
     for group in targets.chunk_by(|one, next| one.group == next.group) {
-        let mut first = requester.check_group(group, ListDetail::Streams, clock).await;
+        let (mut first, snapshot) = requester.check_group(group, ListDetail::Streams, clock).await;
+        let streams = run_blocking(move || StreamRecords::of_listing(&snapshot)).await;
+        results.streams.insert(group[0].group.clone(), streams);
         let checks = group
             .iter()
             .zip(&mut first)
             .filter_map(|(target, it)| Some((target.peer, it.check.as_mut().ok()?)));
         if HealthCheck::need_consumers(checks) {
-            let second = requester.check_group(group, ListDetail::Consumers, clock).await;
+            let (second, _) = requester.check_group(group, ListDetail::Consumers, clock).await;
             for (first, second) in first.iter_mut().zip(second) {
                 // If the check with consumers fails, keep any stream errors from the first check.
                 if second.check.is_ok() || first.check.as_ref().is_ok_and(|it| it.health_errors.is_empty()) {
@@ -255,9 +256,9 @@ pub(crate) async fn list_and_check(
                 }
             }
         }
-        responses.extend(first);
+        results.servers.extend(group.iter().map(|target| target.run.clone()).zip(first));
     }
-    responses
+    results
 }
 
 /// Queries the servers concurrently, and returns the results in the order of `targets`.

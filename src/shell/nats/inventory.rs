@@ -82,12 +82,15 @@ impl InventoryRefresher {
         })
         .await;
         let (listed, allowance) = (self.clock.now(), refresh.allowance());
-        if (!refresh.targets.is_empty() || !vanished.is_empty())
+        // A command leaves the meta log to the watcher, whose alerts it reports.
+        let peers = if is_command { Vec::new() } else { refresh.responding(&snapshot) };
+        if (!refresh.targets.is_empty() || !vanished.is_empty() || !peers.is_empty())
             && let Ok(lister) = self.lister().await
         {
             let requester = Requester::new(lister.link.failover_handle(), lister.reply_timeout);
             requester.add_to(&mut snapshot, &refresh.targets, HealthErrors::All).await;
             lister.count_voters(&mut snapshot, &refresh.targets).await;
+            lister.find_meta_log(&mut snapshot, &peers).await;
             lister.explain(&mut snapshot, vanished).await;
         }
         let Some(detail) = doubts else {

@@ -82,6 +82,16 @@ impl AuxDocuments<'_> {
     /// received from another watcher since the last call.
     pub(super) fn take<T: DeserializeOwned>(&mut self, aux_state: AuxState) -> Option<T> {
         let content = self.election.aux_states().take_unread(aux_state)?;
+        self.decode(aux_state, &content)
+    }
+
+    /// Parses the inventory of the watchers that this one has displaced, once.
+    pub(super) fn take_displaced_inventory<T: DeserializeOwned>(&mut self) -> Option<T> {
+        let content = self.election.aux_states().displaced_inventory.take()?;
+        self.decode(AuxState::Inventory, &content)
+    }
+
+    fn decode<T: DeserializeOwned>(&mut self, aux_state: AuxState, content: &RawValue) -> Option<T> {
         let read = serde_json::from_str(content.get());
         if let Err(error) = &read {
             let (name, why) = (aux_state.name(), parser_error(error));

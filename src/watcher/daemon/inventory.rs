@@ -52,6 +52,9 @@ impl KeptInventory {
             self.is_unsaved = false;
             return Some(keeper.inventories().clone());
         }
+        if let Some(displaced) = documents.take_displaced_inventory() {
+            keeper.add_displaced(displaced);
+        }
         let has_changed = keeper.take_changed();
         self.is_unsaved |= has_changed;
         let must_save = self.is_unsaved && is_active;
@@ -73,7 +76,7 @@ pub(super) fn record_health_checks(
     lines: &mut Vec<Line>,
     now: Stamp,
 ) {
-    for (run, answer) in answers.iter().flatten() {
+    for (run, answer) in answers.iter().flat_map(|it| &it.servers) {
         let failure = answer.check.as_ref().err();
         lines.extend(
             failure.map(|why| Line::debug(format!("cannot check the health of server {run}: {why}"))),

@@ -50,12 +50,6 @@ pub(super) struct Offers {
     aux_states: BTreeMap<String, Offer>,
 }
 
-impl Offers {
-    pub(super) fn retain_only(&mut self, aux_state: AuxState) {
-        self.aux_states.retain(|name, _| name == aux_state.name());
-    }
-}
-
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Offer {
     digest: String,
@@ -81,6 +75,8 @@ pub(crate) struct AuxStates {
     /// Whether the file of an auxiliary state was missing or damaged at startup, and no other watcher has
     /// sent its auxiliary states since.
     pub(crate) has_lost_file: bool,
+    /// The inventory of watchers that began without state, which has yet to be merged into ours.
+    pub(crate) displaced_inventory: Option<Arc<RawValue>>,
 }
 
 impl AuxStates {
@@ -178,6 +174,13 @@ impl AuxStates {
             (aux_state.name().to_owned(), Offer { digest: digest.clone(), content: Some(content.clone()) })
         });
         Offers { aux_states: offers.collect() }
+    }
+
+    /// Removes what must not replace our own documents from the offers of a watcher that began without state.
+    pub(super) fn displace(&mut self, offers: &mut Offers) {
+        offers.aux_states.remove(AuxState::Runs.name());
+        let inventory = offers.aux_states.remove(AuxState::Inventory.name());
+        self.displaced_inventory = inventory.and_then(|offer| offer.content);
     }
 
     /// Handles the auxiliary states in another watcher's response to our `StateRequest`. If we are active and

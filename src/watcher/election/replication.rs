@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::StateUpdate;
-use super::aux_state::{AuxState, AuxStates};
+use super::aux_state::AuxStates;
 use super::chunk::{Chunk, Reassembly, Rejected, TooLarge, split_state};
 use super::message::{PeerMessage, StateRequest};
 use super::timing::Timing;
@@ -299,8 +299,7 @@ impl Replication {
             return Ok(StateUpdate::Nothing);
         };
         if self.is_of_newcomer(state.origin_ns, now) {
-            // Only its alerts and its history add to what we know.
-            offers.retain_only(AuxState::Incidents);
+            self.aux_states.displace(&mut offers);
             state.origin_ns = self.state.origin_ns;
         }
         self.aux_states.inherit(offers, active);

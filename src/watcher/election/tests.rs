@@ -400,23 +400,24 @@ fn inventory_is_resent_to_standby_after_lost_message() {
     assert_eq!((late.version(), late.refused), (active.version(), 0));
 }
 
-#[test]
-fn new_active_watcher_inherits_inventory_and_history() {
-    let exchange = |mut both: [&mut Election; 2], from: i64, to: i64| {
-        for now in (from..to).step_by(50).map(at) {
-            let mut messages = Vec::new();
+fn exchange(mut both: [&mut Election; 2], from: i64, to: i64) {
+    for now in (from..to).step_by(50).map(at) {
+        let mut messages = Vec::new();
+        for election in &mut both {
+            election.tick(true, now);
+            messages.extend(election.state_messages(now, 2_048).transpose().unwrap().unwrap_or_default());
+            messages.extend(election.due_message(now));
+        }
+        for message in messages {
             for election in &mut both {
-                election.tick(true, now);
-                messages.extend(election.state_messages(now, 2_048).transpose().unwrap().unwrap_or_default());
-                messages.extend(election.due_message(now));
-            }
-            for message in messages {
-                for election in &mut both {
-                    election.receive(message.clone(), now);
-                }
+                election.receive(message.clone(), now);
             }
         }
-    };
+    }
+}
+
+#[test]
+fn new_active_watcher_inherits_inventory_and_history() {
     let (mut first, mut standby) = (election("a", 0), election("b", 1));
     pass(&mut first, 0, 2_000);
     for aux_state in AuxState::ALL {
@@ -535,4 +536,15 @@ fn unfit_watcher_resigns_only_once_a_newcomer_has_its_state() {
         }
         assert_eq!(watcher.notices.contains(&Notice::Resigned), resigns);
     }
+}
+
+#[test]
+fn watcher_with_state_gets_the_inventory_of_the_newcomers_without_adopting_it() {
+    let (mut newcomer, mut old) = (election("a", 0), restarted(None));
+    pass(&mut newcomer, 0, 2_000);
+    newcomer.keep_aux_state(AuxState::Inventory, serde_json::value::to_raw_value(&7).unwrap().into());
+    exchange([&mut newcomer, &mut old], 2_050, 20_000);
+    assert_eq!(old.role, Role::Active);
+    assert!(old.aux_states().take_unread(AuxState::Inventory).is_none());
+    assert_eq!(old.aux_states().displaced_inventory.as_ref().map(|it| it.get()), Some("7"));
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::is_settled;
+use super::has_working_quorum;
 use crate::observe::asset_snapshot::{Asset, AssetKey, AssetSnapshot};
 use crate::observe::replication::JudgedAsset;
 
@@ -72,7 +72,8 @@ impl ConsumersAhead {
     ) -> Option<u64> {
         let key = stream.key;
         let sequences = last_sequence(first, key).zip(last_sequence(later, key));
-        let Some((one, other)) = sequences.filter(|_| is_settled(stream) && stream.change.is_none()) else {
+        let Some((one, other)) = sequences.filter(|_| has_working_quorum(stream) && stream.change.is_none())
+        else {
             self.keep(key, before);
             return None;
         };

@@ -113,6 +113,11 @@ impl ProcessContinuity {
         members.iter().any(|peer| self.processes.get(peer).is_some_and(|run| !run.was_away))
     }
 
+    /// Whether a server listed streams in the last inventory, and has reported none since.
+    pub(crate) fn has_given_up_all(&self, peer: &PeerId) -> bool {
+        self.processes.get(peer).is_some_and(|run| run.streams > 0 && run.given_up >= run.streams)
+    }
+
     /// Whether all tracked processes were last seen before `time_ns`.
     pub(crate) fn ended_before(&self, time_ns: i64) -> bool {
         self.seen_ns < time_ns

@@ -49,6 +49,13 @@ impl SurvivorSearch {
         self.lost = self.lost.saturating_add(1);
     }
 
+    /// Records that the meta log went backwards in the restart, so that no new stream is an expired survivor. Returns
+    /// whether the search goes on, because no survivor has been found.
+    pub(crate) fn add_lost_log(&mut self) -> bool {
+        (self.lost, self.doubtful) = (self.lost.max(1), 0);
+        !self.is_over
+    }
+
     /// Returns true once if no stream has survived. Call it only while no missing stream can still load.
     pub(crate) fn conclude(&mut self) -> bool {
         // One deletion that went unnoticed must not outweigh many streams whose messages have merely expired.

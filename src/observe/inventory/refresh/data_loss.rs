@@ -57,14 +57,19 @@ impl InventoryBuilder<'_> {
 
     /// Records the orphans that are gone as lost, and returns the others.
     pub(super) fn record_deleted_orphans(&mut self) -> Option<Orphans> {
-        let Inventory { placements, accounts, .. } = &self.refresh.before;
-        let current = self.placements.values().flat_map(Placement::keys);
-        let (remaining, deleted) =
-            self.orphans.finish(placements.iter().flat_map(Placement::keys), current, self.now_ns);
+        let Inventory { placements, accounts, records, .. } = &self.refresh.before;
+        // Servers that came back without any stream have no orphans, and META_105 reports them.
+        let has_lost_streams = self.has_lost_log == Some(true) && !placements.is_empty();
+        if has_lost_streams && self.is_after_full_restart && self.survivors.add_lost_log() {
+            return None;
+        }
+        let earlier = placements.iter().flat_map(Placement::stream_keys).collect();
+        let current = self.placements.values().flat_map(Placement::stream_keys).collect();
+        let (remaining, deleted) = self.orphans.finish([earlier, current], records, self.now_ns);
         self.gone.retain(|stream| !deleted.contains(&stream.key));
-        let was_orphan = !self.orphans.has_log_survived();
+        let (was_orphan, lost_with_log) = (!self.orphans.has_log_survived(), self.orphans.is_proven());
         for key in &deleted {
-            let stream = LostStream { was_orphan, ..LostStream::new(key, accounts, None) };
+            let stream = LostStream { was_orphan, lost_with_log, ..LostStream::new(key, accounts, None) };
             self.record_loss(stream, self.snapshot.servers.keys());
         }
         remaining
@@ -83,9 +88,9 @@ impl InventoryBuilder<'_> {
         }
     }
 
-    /// Keeps the sequences of the unlisted streams that no running server has deleted. A stream can look deleted
+    /// Keeps the records of the unlisted streams that no running server has deleted. A stream can look deleted
     /// for a moment after its server has started with an empty store or was removed, and then return empty.
-    pub(super) fn keep_vanished_sequences(&mut self) {
+    pub(super) fn keep_vanished_records(&mut self) {
         let (refresh, snapshot) = (self.refresh, self.snapshot);
         let is_unlisted = |key: &AssetKey| !snapshot.assets.contains_key(key);
         let keys = refresh.before.placements.iter().flat_map(|it| it.stream_keys().map(move |key| (key, it)));
@@ -94,19 +99,15 @@ impl InventoryBuilder<'_> {
             .map(|(key, _)| key)
             .collect();
         let has_vanished = |key: &AssetKey| is_unlisted(key) && !deleted.contains(key);
-        self.sequences.keep_vanished(&refresh.before.sequences, self.now_ns, has_vanished);
+        self.records.keep_vanished(&refresh.before.records, self.now_ns, has_vanished);
     }
 
     /// Looks for evidence that a listed stream has lost messages.
     pub(super) fn look_for_loss(&mut self, stream: &JudgedAsset<'_>, later: &AssetSnapshot) {
-        let Inventory { sequences, consumers_ahead, continuity, losses, .. } = &self.refresh.before;
+        let Inventory { records, consumers_ahead, continuity, losses, .. } = &self.refresh.before;
         let (refresh, snapshot) = (self.refresh, self.snapshot);
         let hosting = || refresh.hosting(stream, snapshot);
-        let has_meta_leader = stream
-            .replicas
-            .keys()
-            .any(|peer| snapshot.servers.get(peer).is_some_and(|it| it.has_meta_leader));
-        let fallen = self.sequences.follow(stream, sequences, has_meta_leader, hosting);
+        let fallen = self.records.follow(stream, snapshot, records, hosting);
         let delivered = self.ahead.follow(stream, [snapshot, later], consumers_ahead);
         if let Some(numbers) = fallen.max(delivered.map(|delivered| (delivered, stream.sequence))) {
             // Without a restart, a consumer may be ahead since long ago, or since a backup was restored.
@@ -117,6 +118,9 @@ impl InventoryBuilder<'_> {
                 ..LostStream::new(stream.key, &self.accounts, Some(numbers))
             };
             if fallen.is_some() || !losses.iter().any(|loss| loss.names(&lost.label)) {
+                if lost.in_files {
+                    self.emptied.extend(records.emptied_replicas(stream, snapshot, numbers));
+                }
                 self.record_loss(lost, stream.replicas.keys());
             }
         }
@@ -126,16 +130,22 @@ impl InventoryBuilder<'_> {
         // 2.12.15 and 2.14.5).
         if self.is_after_full_restart
             && fallen.is_none()
-            && sequences.before_recreation(stream).is_some_and(|old| stream.sequence < old)
+            && records.before_recreation(stream).is_some_and(|old| stream.sequence < old)
             && continuity.ended_before(stream.created_ns)
             && self.refresh.before.placement_of(stream.key).is_some()
         {
             let (key, members) = (stream.key.clone(), stream.replicas.keys().copied().collect());
             self.gone.push(GoneStream { key, members, may_have_survived: stream.in_memory });
         }
-        if self.sequences.are_ahead_of(stream) || self.ahead.is_unconfirmed(stream.key) {
+        if self.records.are_ahead_of(stream) || self.ahead.is_unconfirmed(stream.key) {
             self.in_doubt.extend(stream.replicas.keys());
         }
+    }
+
+    /// Whether this refresh has found that a server's store may not be persistent.
+    pub(super) fn has_emptied(&self, peer: PeerId) -> bool {
+        let has_older_message = |ns| self.sole_hosts.get(&peer).is_some_and(|oldest_ns| *oldest_ns <= ns);
+        self.emptied.iter().any(|it| it.peer == peer && !it.unsynced_at_ns.is_some_and(has_older_message))
     }
 
     /// Returns the processes to track from now on, and the total loss if this refresh has found one.

@@ -60,6 +60,28 @@ impl InventoryRefresh {
         })
     }
 
+    /// Whether an unlisted consumer of a listed stream may still exist. Its servers can be silent or lack a meta leader,
+    /// and one that has failed to load it names it in its health check.
+    pub(super) fn may_have_consumer(
+        &self,
+        key: &AssetKey,
+        placement: &Placement,
+        snapshot: &AssetSnapshot,
+    ) -> bool {
+        let denies_it = |peer: &PeerId| {
+            let was_missing = placement.condition.flaws.get(peer) == Some(&ReplicaState::Missing);
+            // A health check that fails once must not make us forget the consumer, but some servers never get one.
+            let may_be_checked =
+                was_missing && self.target(*peer).is_some_and(TargetServer::checks_consumers);
+            snapshot.servers.get(peer).is_some_and(|server| server.has_meta_leader)
+                && (snapshot.faults.has_passed(*peer, key)
+                    || !(snapshot.faults.may_name(*peer, key) || may_be_checked))
+        };
+        snapshot.assets.contains_key(&key.stream())
+            && !self.is_stranded(placement)
+            && !placement.members.iter().any(denies_it)
+    }
+
     /// Returns the previously known assets that are missing from the snapshot, except those that were deleted.
     pub(super) fn unlisted<'a>(
         &'a self,
@@ -102,7 +124,7 @@ impl InventoryBuilder<'_> {
                         may_have_survived: false,
                     });
                 }
-                self.has_unassigned |= before.sequences.last(key).is_some();
+                self.has_unassigned |= before.records.last(key).is_some();
                 return false;
             }
             Some(UnlistedStreamHealth::UnknownAccount) if is_retired => {
@@ -122,7 +144,7 @@ impl InventoryBuilder<'_> {
             }
             Some(UnlistedStreamHealth::Assigned(_) | UnlistedStreamHealth::UnknownAccount) | None => {}
         }
-        self.sequences.keep(key, &before.sequences);
+        self.records.keep(key, &before.records);
         self.ahead.keep(key, &before.consumers_ahead);
         self.awaits_streams |= members.iter().any(|peer| self.snapshot.servers.contains_key(peer));
         self.add_unlisted(key.clone(), placement);
@@ -144,6 +166,8 @@ impl InventoryBuilder<'_> {
             self.snapshot.servers.keys().filter(is_assigned).filter(is_current).copied().collect();
         if !members.is_empty() {
             self.add_unlisted(key.clone(), &Placement { members, ..Placement::default() });
+        } else if placement.members.iter().all(|peer| self.refresh.before.continuity.has_given_up_all(peer)) {
+            // The stream was deleted while its server was being retired.
         } else if between(self.since_ns(key, true), self.now_ns) < BROKEN_AFTER {
             let condition = AssetCondition { leaderless: true, ..AssetCondition::default() };
             self.place(key.clone(), placement.members.clone(), condition);

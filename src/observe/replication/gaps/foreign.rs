@@ -20,7 +20,8 @@ pub(super) fn replicas(before: &Asset, asset: &Asset) -> BTreeSet<PeerId> {
 /// The stream's first message is the one that most replicas have. In a tie it is the newer one, because the foreign
 /// store existed before the stream.
 fn is_foreign(stream: &Asset, own: &Replica) -> bool {
-    let comparable = || stream.replicas.iter().filter(|it| it.first == own.first && it.first_ns > 0);
+    let is_dated = |replica: &Replica| replica.first_ns > 0 && replica.has_common_first_ns;
+    let comparable = || stream.replicas.iter().filter(|it| it.first == own.first && is_dated(it));
     let rank = |of: &Replica| (comparable().filter(|it| it.first_ns == of.first_ns).count(), of.first_ns);
-    own.first_ns > 0 && comparable().any(|other| other.first_ns != own.first_ns && rank(other) > rank(own))
+    is_dated(own) && comparable().any(|other| other.first_ns != own.first_ns && rank(other) > rank(own))
 }

@@ -542,3 +542,17 @@ fn detects_streams_that_are_mirrored_or_sourced() {
         );
     }
 }
+
+#[test]
+fn first_timestamps_after_a_purge_are_compared_only_from_2_11_7_on() {
+    for (version, first, with_gaps) in
+        [("2.10.25", 500, vec![]), ("2.11.7", 500, vec![3]), ("2.10.25", 1, vec![3])]
+    {
+        let setup = |cluster: &mut FakeCluster| {
+            cluster.version = version;
+            store(cluster, [[first, 1_000, 1_001 - first]; 3]);
+            cluster.change(3, "S", "/state/first_ts", "2027-01-15T07:51:00Z");
+        };
+        assert_eq!(compare(setup, |_, _| {}).with_gaps, with_gaps, "{version}, from {first}");
+    }
+}

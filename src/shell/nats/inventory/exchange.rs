@@ -32,8 +32,8 @@ const BYTES_MAX: usize = 64 << 20;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for each chunk otherwise, as when only a watcher knows the streams of a server that is down.
 const ESSENTIAL_PAGE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many times to attempt such a transfer, in case the checksum fails.
-const ESSENTIAL_TRIES: usize = 3;
+/// How many times to attempt a transfer. The checksum fails if a health round updates the inventory meanwhile.
+const TRIES: usize = 3;
 
 fn subject(prefix: &str) -> String {
     format!("{prefix}.watcher.inventory")
@@ -69,15 +69,14 @@ fn pack(inventories: &Inventories) -> std::io::Result<Vec<u8>> {
 }
 
 /// Returns the inventories of any one watcher, or `None` if no watcher responds. `is_essential` makes it
-/// wait longer and try again.
+/// wait longer.
 pub(in crate::shell::nats) async fn fetch(
     link: &FailoverHandle,
     prefix: &str,
     is_essential: bool,
 ) -> Option<Inventories> {
-    let (tries, timeout) =
-        if is_essential { (ESSENTIAL_TRIES, ESSENTIAL_PAGE_TIMEOUT) } else { (1, PAGE_TIMEOUT) };
-    for _ in 0..tries {
+    let timeout = if is_essential { ESSENTIAL_PAGE_TIMEOUT } else { PAGE_TIMEOUT };
+    for _ in 0..TRIES {
         let packed = pages(link, prefix, timeout).await?;
         let json = GzDecoder::new(&*packed).take(BYTES_MAX as u64);
         if let Ok(inventories) = serde_json::from_reader(BufReader::new(json)) {

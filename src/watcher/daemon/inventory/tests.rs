@@ -2,9 +2,11 @@ mod broken;
 mod caught_up;
 mod listing;
 mod losses;
+mod meta_log;
 mod orphans;
 mod outputs;
 mod proven_loss;
+mod records;
 mod stop_gate;
 mod stuck;
 mod total_loss;
@@ -19,11 +21,12 @@ use serde_json::{Value, json};
 use crate::base::name::PeerId;
 use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
-use crate::decide::impact::{AssetReport, Availability, HealthResponse};
+use crate::decide::impact::{AssetReport, Availability, HealthResponse, HealthResults};
 use crate::decide::stop_gate::{self as gate, GateRequest, Safety, StopRequest, WatcherResponse};
 use crate::message::Monitor;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
-use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
+use crate::observe::asset_snapshot::{AssetSnapshot, HealthCheck, TargetServer};
+use crate::observe::inventory::StreamRecords;
 use crate::observe::view::ClusterView;
 use crate::pipeline::{Pipeline, Settings, Step};
 use crate::present::assessment::Assessment;
@@ -40,6 +43,8 @@ struct Watcher {
     ignores_refresh: BTreeSet<u8>,
     /// The errors that health checks report, as `(server, "STREAM" or "STREAM/consumer", reason)`.
     errors: Vec<(u8, &'static str, &'static str)>,
+    /// An error about the meta layer, after which a health check looks at no replica.
+    meta_error: Option<&'static str>,
     /// How many health checks have been requested.
     health_checks: usize,
     /// If set, connecting for health checks fails with this error.
@@ -74,6 +79,7 @@ impl Watcher {
             refreshes,
             ignores_refresh,
             errors,
+            meta_error: None,
             health_checks,
             connect_error,
         }
@@ -100,7 +106,9 @@ impl Watcher {
                 let answer = |it: &TargetServer| {
                     (it.run.clone(), HealthResponse { check: self.health(it), took: Duration::ZERO })
                 };
-                let answers = round.targets.iter().map(answer).collect();
+                let listed = self.cluster.snapshot(AssetSnapshot::new(now), &round.targets);
+                let streams = [(step.view.groups[0].key.clone(), StreamRecords::of_listing(&listed))].into();
+                let answers = HealthResults { servers: round.targets.iter().map(answer).collect(), streams };
                 self.pipeline
                     .keeper()
                     .health_checked(self.connect_error.map_or(Ok(answers), |why| Err(why.into())), now);
@@ -118,6 +126,8 @@ impl Watcher {
             let mut snapshot = cluster.snapshot(refresh.begin(now), &refresh.targets);
             refresh.targets.iter().for_each(|it| snapshot.faults.add_check(it.peer, self.health(it)));
             let vanished = refresh.vanished(&snapshot);
+            let peers = refresh.responding(&snapshot);
+            cluster.find_meta_log(&mut snapshot, &peers);
             cluster.explain(&mut snapshot, vanished);
             self.pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot.clone()), now);
             self.refreshes += 1;
@@ -143,7 +153,7 @@ impl Watcher {
             let error = format!("JetStream stream 'AKEY > {stream}' is not current: {reason}");
             json!({"account": "AKEY", "stream": stream, "consumer": consumer, "error": error})
         });
-        let errors: Vec<Value> = errors.collect();
+        let errors: Vec<Value> = errors.chain(self.meta_error.map(|it| json!({"error": it}))).collect();
         let data = json!({"status": if errors.is_empty() { "ok" } else { "error" }, "errors": errors});
         HealthCheck::read(
             json!({"server": {"id": target.run}, "data": data}).to_string().as_bytes(),

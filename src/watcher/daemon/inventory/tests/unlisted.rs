@@ -78,7 +78,7 @@ fn stream_of_a_removed_server_is_reported_if_no_other_server_runs_it() {
         let events = watcher.run(90);
         ["META_107", "META_109"].map(|check| severities_of(check, &events).concat())
     };
-    assert_eq!(events_with_r1_on(&[], false), ["", "firing warning"]);
+    assert_eq!(events_with_r1_on(&[], false), ["", "firing critical"]);
     assert_eq!(events_with_r1_on(&[1], false), ["firing critical", ""]);
     assert_eq!(events_with_r1_on(&[1], true), ["", ""]);
 }
@@ -110,4 +110,66 @@ fn stream_that_fails_to_load_pages_only_if_it_is_unavailable() {
         watcher.cluster.dead.insert(3);
         assert!(!severities_of("META_107", &watcher.run(20)).concat().contains("resolved"));
     }
+}
+
+/// Up to the end of the upload, the server that receives it leads the Raft group but doesn't list the stream.
+#[test]
+fn restore_raises_nothing_unless_the_stream_has_messages() {
+    for (last, expected) in [(0, &[][..]), (1_000, &["firing critical"])] {
+        let mut watcher = watching_files("2.15.4", &[]);
+        watcher.cluster.assets.insert("R3".into(), vec![1, 2, 3]);
+        (2..=3).for_each(|server| watcher.cluster.store(server, "R3", [last.min(1), last, last]));
+        watcher.cluster.change(1, "R3", "", Value::Null);
+        assert_eq!(severities_of("META_107", &watcher.run(90)), expected);
+        assert_ne!(watcher.ok_to_stop(&stop(2)).0, Safety::Safe);
+    }
+}
+
+#[test]
+fn new_stream_that_elects_no_leader_pages() {
+    let mut watcher = watching_files("2.15.4", &[]);
+    watcher.cluster.assets.insert("R3".into(), vec![1, 2, 3]);
+    (1..=3).for_each(|server| watcher.cluster.store(server, "R3", [0, 0, 0]));
+    watcher.cluster.change_all("R3", "/cluster/leader", Value::Null);
+    assert_eq!(severities_of("META_107", &watcher.run(45)), ["firing critical"]);
+}
+
+#[test]
+fn consumer_pages_only_if_it_is_unavailable() {
+    for (failed, severity) in [(&[2, 3][..], "firing critical"), (&[3], "firing warning")] {
+        let mut watcher = watching_files("2.15.4", &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+        let error = "node write error: read-only file system";
+        watcher.errors.extend(failed.iter().map(|server| (*server, "S/c", error)));
+        assert_eq!(severities_of("META_107", &watcher.run(45)), [severity]);
+        assert_eq!(watcher.ok_to_stop(&stop(3)).0, Safety::Safe);
+    }
+}
+
+#[test]
+fn consumer_that_fails_to_load_pages_while_its_server_reports_it() {
+    for is_damaged in [true, false] {
+        let mut watcher = watching_files("2.15.4", &[("S", &[3]), ("S/c", &[3])]);
+        watcher.cluster.restarts.push(3);
+        watcher.cluster.assets.remove("S/c");
+        // A server that is not current with the meta leader checks no consumer.
+        watcher.meta_error = Some("JetStream is not current with the meta leader");
+        watcher.run(3);
+        watcher.meta_error = None;
+        watcher.errors.extend(is_damaged.then_some((3, "S/c", "consumer not found")));
+        let expected = &["firing critical"][..usize::from(is_damaged)];
+        assert_eq!(severities_of("META_107", &watcher.run(45)), expected);
+        assert_eq!(watcher.names(Availability::Unavailable).len(), expected.len());
+        watcher.errors.clear();
+        assert_eq!(severities_of("META_107", &watcher.run(30)), &["resolved critical"][..expected.len()]);
+    }
+}
+
+/// The server is retired before the next refresh, so only the polls have seen the deletion.
+#[test]
+fn stream_deleted_before_its_server_is_removed_does_not_page() {
+    let mut watcher = watching_files("2.15.4", &[("R1", &[3])]);
+    watcher.cluster.assets.clear();
+    watcher.poll();
+    watcher.cluster.size = 2;
+    assert_eq!(severities_of("META_109", &watcher.run(90)), [""; 0]);
 }
