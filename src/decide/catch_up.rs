@@ -32,8 +32,9 @@ impl CatchUp {
             let has_some = |it: &Placement| it.members.contains(&peer.id);
             return inventory.placements.iter().any(has_some).then_some(unknown);
         };
-        let lacking = inventory.placements.iter().filter(|it| it.condition.is_incomplete(peer.id));
-        let lacking = Some(lacking.map(|it| it.totals().0).sum()).filter(|streams| *streams > 0);
+        let incomplete = inventory.placements.iter().filter(|it| it.condition.is_incomplete(peer.id));
+        let (starting, lacking): (Vec<_>, Vec<_>) = incomplete.partition(|it| inventory.may_be_starting(it));
+        let lacking = Some(lacking.iter().map(|it| it.totals().0).sum()).filter(|streams| *streams > 0);
         let is_its = |loss: &&MessageLoss| loss.found_ns >= since_ns && loss.runs.contains(&peer.server_id);
         let losses = || inventory.losses.iter().filter(is_its);
         let count = losses().fold(0_u64, |count, loss| count.saturating_add(loss.streams));
@@ -43,7 +44,9 @@ impl CatchUp {
         let found =
             Self { lacking, lost_messages, lost_streams: lost_messages.then_some(streams), ..unknown };
         let Some(backlog) = &host.backlog else {
-            let is_in_doubt = host.may_be_behind || inventory.in_doubt.contains(&peer.id);
+            let is_in_doubt = host.may_be_behind
+                || starting.iter().any(|it| it.totals().0 > 0)
+                || inventory.in_doubt.contains(&peer.id);
             return (lacking.is_some() || lost_messages || is_in_doubt).then_some(found);
         };
         // Measure the stall only up to the peer's last stream listing, because it may have made progress

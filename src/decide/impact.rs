@@ -27,7 +27,7 @@ use crate::base::stamp::{Stamp, between, millis};
 use crate::decide::alert::{Alert, AlertTable, Identity, ReplicaProgress};
 use crate::decide::check::{self, Finding, Site, Verdict};
 pub(crate) use crate::message::Availability;
-use crate::message::State;
+use crate::message::{CauseKind, State};
 use crate::observe::asset_snapshot::{AccountNames, AssetKey};
 use crate::observe::inventory::{Inventories, Inventory, Placement};
 use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
@@ -75,12 +75,16 @@ pub(crate) struct AssetReport {
     /// The responding peers that are not known to have caught up.
     pub(crate) catch_up: BTreeMap<PeerId, CatchUp>,
     pub(crate) online: BTreeSet<PeerId>,
+    /// The peers that have dropped out of the meta group but are running, so that some of their replicas may work.
+    running: BTreeSet<PeerId>,
     /// The peers that did not list their streams but are not known to be offline, with their names.
     pub(crate) unresponsive: BTreeMap<PeerId, String>,
     pub(crate) inventory: Inventory,
     labels: BTreeMap<PeerId, String>,
     /// Whether the output may include the names of streams and consumers.
     names: bool,
+    /// Whether the streams and consumers that only may be down count as unavailable.
+    assumes_worst: bool,
 }
 
 /// Returns the state of the streams and consumers of each group that has an inventory, and either responds or
@@ -101,7 +105,13 @@ pub(crate) fn reports(
         } else {
             is_unreachable().then(BTreeSet::new)?
         };
-        Some((key.clone(), AssetReport::new(inventory, group, online, names, view.epoch.closed)))
+        let is_running = |finding: &&Finding| {
+            finding.peer.and_then(|id| group.peer(id)).is_some_and(|peer| peer.answer == Answer::Member)
+                || finding.cause() == Some(CauseKind::PartlyCutOff)
+        };
+        let running = check::peers_of(findings).filter(is_running).filter_map(|finding| finding.peer);
+        let running = running.filter(|peer| !online.contains(peer)).collect();
+        Some((key.clone(), AssetReport::new(inventory, group, [online, running], names, view.epoch.closed)))
     });
     reports.collect()
 }
@@ -157,7 +167,7 @@ impl AssetReport {
     fn new(
         inventory: &Inventory,
         group: &GroupView,
-        online: BTreeSet<PeerId>,
+        [online, running]: [BTreeSet<PeerId>; 2],
         names: bool,
         now: Stamp,
     ) -> Self {
@@ -180,8 +190,17 @@ impl AssetReport {
         let flawed = inventory.placements.iter().flat_map(|placement| placement.condition.flaws.keys());
         let labels = flawed.map(|peer| (*peer, group.label_of(*peer))).collect();
         let unresponsive = unresponsive::peers(inventory, group, &online);
-        let mut report =
-            Self { impact, catch_up, online, unresponsive, inventory: inventory.clone(), labels, names };
+        let mut report = Self {
+            impact,
+            catch_up,
+            online,
+            running,
+            unresponsive,
+            inventory: inventory.clone(),
+            labels,
+            names,
+            assumes_worst: false,
+        };
         report.impact = report.counted();
         report
     }
@@ -190,7 +209,7 @@ impl AssetReport {
     /// peers count as offline.
     pub(crate) fn of_unreachable(inventory: &Inventory, site: &Site, now: Stamp) -> Self {
         let group = GroupView { size: site.size, ..GroupView::default() };
-        Self::new(inventory, &group, BTreeSet::new(), true, now)
+        Self::new(inventory, &group, Default::default(), true, now)
     }
 
     /// Returns the online servers that cannot write one of their stream replicas.
@@ -231,7 +250,11 @@ impl AssetReport {
 
     fn affected(&self) -> impl Iterator<Item = (&Placement, Availability)> {
         let placements = self.inventory.placements.iter();
-        placements.filter_map(|it| Some((it, it.condition.availability(&it.members, &self.online)?)))
+        let affected =
+            placements.filter_map(|it| Some((it, it.condition.availability(&it.members, &self.online)?)));
+        affected.filter(|(it, state)| {
+            *state == Availability::Degraded || self.assumes_worst || self.is_surely_down(it)
+        })
     }
 
     fn describe(&self, key: &AssetKey, placement: &Placement, availability: Availability) -> AffectedAsset {

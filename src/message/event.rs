@@ -142,8 +142,8 @@ pub struct Event {
     /// offline may still be serving clients behind a partition, or in another cluster of a supercluster.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub local_impact: Option<AssetImpact>,
-    /// The impact if the replicas on the unresponsive peers don't work. Present if the alert's peer is running
-    /// but stuck, which `impact` doesn't count, because sometimes only the server's monitoring is stuck.
+    /// The impact if no replica works on a peer that is running, but is stuck or has dropped out of the meta
+    /// group. `impact` doesn't count those replicas, because they often keep working.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub possible_impact: Option<AssetImpact>,
     /// The incident ID of the lost quorum (META_006) that this alert is part of. Page only for the lost

@@ -147,6 +147,17 @@ impl Inventory {
         Some(between(placement.since_ns?, self.taken_ns))
     }
 
+    /// Whether all that is wrong with these assets is normal in the first seconds after a server's start.
+    pub(crate) fn may_be_starting(&self, placement: &Placement) -> bool {
+        let AssetCondition { flaws, unassigned, stale_voters, .. } = &placement.condition;
+        let is_starting =
+            |state: &ReplicaState| [ReplicaState::Missing, ReplicaState::NoRaftNode].contains(state);
+        (*unassigned, *stale_voters) == (0, 0)
+            && flaws.values().any(is_starting)
+            && flaws.values().all(|state| is_starting(state) || !state.is_broken())
+            && self.unhealthy_for(placement) < Some(BROKEN_AFTER)
+    }
+
     /// Whether any asset has been broken for so short a time that the cause may be transient, such as an
     /// election.
     pub(crate) fn needs_confirming(&self) -> bool {

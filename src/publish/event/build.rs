@@ -188,7 +188,7 @@ pub(crate) fn page_summary(
     Some(summarize(&transition, words, &Labels::new(system_name, group, peer, Some(result)), stated, None).0)
 }
 
-/// Returns what may be down if the alert is firing for a stuck peer.
+/// Returns what may be down while a peer is stuck, or is running outside the meta group.
 fn possible_impact(
     alert: &Alert,
     result: Option<&Finding>,
@@ -196,7 +196,8 @@ fn possible_impact(
 ) -> Option<AssetImpact> {
     // Don't require a confirmed fault, because a watcher that has just taken over may only suspect the peer.
     let is_stuck = alert.fired && result?.cause() == Some(CauseKind::MonitoringStuck);
-    report.filter(|_| is_stuck).map(|report| report.worst_case().impact)
+    let report = report.filter(|_| carries_impact(alert.identity.check) && alert.is_open())?;
+    if is_stuck { Some(report.worst_case().impact) } else { report.impact_of_running_peers() }
 }
 
 fn event_text(
@@ -286,13 +287,14 @@ fn summarize(
     (summary, description)
 }
 
-/// Chooses the impact that a summary states. `possible` counts the replicas on stuck peers too.
+/// Chooses the impact that a summary states. What is certainly down comes before what `possible` adds.
 fn stated_impact<'a>(
     impact: Option<&'a AssetImpact>,
     possible: Option<&'a AssetImpact>,
     is_local: bool,
 ) -> Option<(&'a AssetImpact, ImpactKind)> {
     let kind = if is_local { ImpactKind::Local } else { ImpactKind::Certain };
+    let possible = possible.filter(|_| impact.is_none_or(|it| it.streams.unavailable == 0));
     possible.map(|possible| (possible, ImpactKind::Possible)).or(impact.map(|impact| (impact, kind)))
 }
 

@@ -65,3 +65,33 @@ fn impact_names_silent_peers_without_peer_list() {
         assert_eq!(json!(command.impact())["unresponsive"], names);
     }
 }
+
+#[test]
+fn streams_on_a_running_server_outside_the_meta_group_only_may_be_down() {
+    for (is_running, label, certain) in [(true, "May be down", 0), (false, "Down", 1)] {
+        let mut watcher = with_silent(&[]);
+        watcher.cluster.unheard = Some(3);
+        watcher.cluster.dead.extend((!is_running).then_some(3));
+        let page = watcher.run(30).into_iter().rfind(|event| event["state"] == "firing").unwrap();
+        assert!(page["summary"].as_str().unwrap().contains(&format!(". {label}: R1")), "{page:#}");
+        assert_eq!(page["impact"]["streams"], json!({"unavailable": certain, "no_margin": 1}));
+        let listed = json!(watcher.impact());
+        assert_eq!(listed["possibly_unavailable"].as_array().unwrap().len(), 1 - certain, "{listed:#}");
+    }
+}
+
+/// s2 has listed the stream without a Raft node, for a moment after its start or for a minute.
+#[test]
+fn replica_that_was_only_starting_does_not_make_a_stream_down() {
+    for (seconds, down) in [(1, &["APP/R1"][..]), (60, &["APP/R1", "APP/R3"])] {
+        let mut watcher = with_silent(&[]);
+        watcher.cluster.restarts.push(2);
+        watcher.cluster.change(2, "R3", "/cluster", json!({"name": "c", "leader": "s2"}));
+        watcher.run(seconds);
+        watcher.cluster.dead.insert(3);
+        watcher.poll();
+        assert_eq!(watcher.names(Availability::Unavailable), down);
+        let catch_up = &watcher.report().catch_up[&PeerId::of_server("s2")];
+        assert_eq!(catch_up.lacking, (seconds > 1).then_some(1));
+    }
+}
