@@ -220,3 +220,28 @@ async fn undone_reload_in_leaf_domain_pages_with_the_caution() {
         assert!(summary.contains("Don't restart or reload yet"), "{summary}");
     }
 }
+
+/// Each replica then reports the time at which its own server skipped the first sequence.
+#[tokio::test]
+async fn purge_up_to_a_skipped_sequence_leaves_complete_replicas_on_2_10() {
+    let cluster = Cluster::start(Layout::cluster(3).version(Some("2.10.25"))).await.unwrap();
+    let app = Application(cluster.client("app").await.unwrap());
+    let stream = json!({"name": "JOBS", "subjects": ["jobs.*"], "retention": "interest", "num_replicas": 3});
+    let consumer =
+        json!({"durable_name": "worker", "ack_policy": "explicit", "filter_subject": "jobs.wanted"});
+    for (subject, body) in [
+        ("$JS.API.STREAM.CREATE.JOBS", stream),
+        ("$JS.API.CONSUMER.CREATE.JOBS.worker", json!({"stream_name": "JOBS", "config": consumer})),
+        ("jobs.skipped", json!({})),
+        ("jobs.wanted", json!({})),
+        ("$JS.API.STREAM.PURGE.JOBS", json!({"seq": 2})),
+    ] {
+        app.request_with_retry(subject, &body).await.unwrap();
+    }
+    let impact = ask(&cluster, &["impact"]).await;
+    assert_eq!(
+        (&impact["complete"], &impact["streams"]["no_margin"]),
+        (&json!(true), &json!(0)),
+        "{impact:#}"
+    );
+}

@@ -117,12 +117,16 @@ impl<'a> GroupInventory<'a> {
         }
     }
 
-    /// Returns the broken streams and consumers. While a peer is offline, only write errors and disabled accounts on
-    /// other peers count, because the outage can explain any other fault.
+    /// Returns the broken streams and consumers. An offline peer can explain most faults, so meanwhile only write
+    /// errors, disabled accounts and outages on the other peers count.
     fn broken(&self) -> impl Iterator<Item = &'a Placement> {
         self.inventory.placements.iter().filter(|it| {
-            let is_broken = it.condition.is_broken() || self.availability(it) == Availability::Unavailable;
-            (self.all_online && is_broken)
+            let is_down = self.availability(it) == Availability::Unavailable;
+            // A stale voter can be the offline peer.
+            let is_unrelated =
+                self.group.led && it.members.is_subset(&self.online) && it.condition.stale_voters == 0;
+            (self.all_online && it.condition.is_broken())
+                || (is_down && (self.all_online || is_unrelated))
                 || self.cannot_write(it).chain(self.lack_account(it)).next().is_some()
         })
     }

@@ -46,6 +46,8 @@ pub(crate) struct FakeCluster {
     pub(crate) leaderless: bool,
     /// The term and the length of the meta log. `None` makes its `RAFTZ` requests fail.
     pub(crate) meta_log: Option<[u64; 2]>,
+    /// The listed streams that the meta log still has, although they have no Raft node to show that.
+    pub(crate) assigned: BTreeSet<&'static str>,
     /// The servers that host each `STREAM` or `STREAM/consumer`. A consumer named `watch…` is ephemeral.
     pub(crate) assets: BTreeMap<String, Vec<u8>>,
     /// Overrides for the replies: the server, the stream, a JSON pointer into the stream's details, and the
@@ -96,6 +98,7 @@ impl FakeCluster {
             connected_to: "",
             leaderless: false,
             meta_log: None,
+            assigned: BTreeSet::new(),
             assets,
             changes,
             version,
@@ -290,7 +293,13 @@ impl FakeCluster {
             if !self.rejects_healthz && target.health_request(&key, is_replicated).is_some() {
                 let members = self.assets.get(&*key.stream).into_iter().flatten();
                 let code = if members.copied().map(peer).any(|it| it == target.peer) { 503 } else { 404 };
-                let reply = api_reply(&target, &json!({"status_code": code, "error": self.health_error}));
+                let status = match (snapshot.assets.contains_key(&key), self.assigned.contains(&*key.stream))
+                {
+                    (true, true) => json!({"status_code": 200}),
+                    (true, false) => json!({"status_code": 404}),
+                    (false, _) => json!({"status_code": code, "error": self.health_error}),
+                };
+                let reply = api_reply(&target, &status);
                 snapshot.add_health(target.peer, key, reply);
             }
         }

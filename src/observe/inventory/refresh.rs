@@ -22,7 +22,7 @@ use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, between};
 use crate::message::Availability;
 use crate::observe::asset_snapshot::{
-    AccountNames, AssetKey, AssetSnapshot, RaftzSupport, ReportingServer, TargetServer,
+    AccountNames, AssetKey, AssetSnapshot, RaftzSupport, ReportingServer, TargetServer, UnlistedStreamHealth,
 };
 use crate::observe::replication::{self, AssetCondition, Change, JudgedAsset, ReplicaState};
 use crate::observe::view::{GroupView, StoreUsage};
@@ -215,7 +215,13 @@ impl<'a> InventoryBuilder<'a> {
         let is_calm = snapshot.servers.iter().all(|(peer, server)| refresh.has_stayed(*peer, &server.run));
         let has_lasting_gap =
             |it: &Placement| it.condition.has_gap() && refresh.before.unhealthy_for(it) >= Some(BROKEN_AFTER);
-        let lasting = refresh.before.placements.iter().filter(|it| is_calm || has_lasting_gap(it));
+        // The restart of an unrelated server explains no fault, unless the meta group was without a quorum.
+        let has_kept_quorum = refresh.has_kept_quorum(snapshot);
+        let has_stayed =
+            |peer: &PeerId| snapshot.servers.get(peer).is_some_and(|it| refresh.has_stayed(*peer, &it.run));
+        let is_undisturbed =
+            |it: &Placement| is_calm || (has_kept_quorum && it.members.iter().all(has_stayed));
+        let lasting = refresh.before.placements.iter().filter(|it| is_undisturbed(it) || has_lasting_gap(it));
         let lasting = lasting.filter_map(|it| Some((it, it.since_ns?)));
         let unhealthy = lasting
             .flat_map(|(it, since_ns)| it.keys().map(move |key| (key, (since_ns, it.condition.is_broken()))));
@@ -228,12 +234,9 @@ impl<'a> InventoryBuilder<'a> {
         let Inventory { orphans, continuity, taken_ns, .. } = &refresh.before;
         // Nothing else would clear R1 streams that were mistaken for orphans.
         let orphans = orphans.as_deref().filter(|it| between(it.seen_ns, now_ns) < LOSS_SHOWN);
-        // Another group can take over the name of a retired one.
-        let is_same_group = snapshot.servers.keys().any(|peer| refresh.before.hosts.contains_key(peer));
-        let old_log = refresh.before.meta_log.as_ref().filter(|_| is_same_group);
-        let has_lost_log =
-            snapshot.meta_log.as_ref().zip(old_log).map(|(log, old)| log.has_gone_back_from(old));
-        let lost_log_ns = old_log.filter(|_| has_lost_log == Some(true)).map(|it| it.seen_ns);
+        let has_lost_log = refresh.has_lost_log(snapshot);
+        let lost_log_ns =
+            refresh.before.meta_log.as_ref().filter(|_| has_lost_log == Some(true)).map(|it| it.seen_ns);
         let lost_log_ns = lost_log_ns.map(|ns| Stamp::new(0, ns).plus(CLOCK_MARGIN).wall_ns());
         Self {
             failed: failed.flat_map(|it| it.keys().map(move |key| (key, it))).collect(),
@@ -248,7 +251,7 @@ impl<'a> InventoryBuilder<'a> {
             records: StreamRecords::default(),
             ahead: ConsumersAhead::default(),
             is_after_full_restart: refresh.before.continuity.is_broken(snapshot),
-            has_kept_quorum: refresh.has_kept_quorum(snapshot),
+            has_kept_quorum,
             gone: Vec::new(),
             awaits_streams: false,
             survivors: continuity.survivors,
@@ -349,7 +352,11 @@ impl<'a> InventoryBuilder<'a> {
             self.uncompared.extend(asset.replicas.keys());
         }
         self.look_for_loss(asset, later);
-        self.orphans.add_listed(asset, &self.refresh.before.records, |peer| {
+        let is_assigned = asset.replicas.keys().any(|peer| {
+            self.snapshot.health.get(&(asset.key.clone(), *peer))
+                == Some(&UnlistedStreamHealth::Assigned(None))
+        });
+        self.orphans.add_listed(asset, &self.refresh.before.records, is_assigned, |peer| {
             !self.has_kept_quorum
                 && self.snapshot.servers.get(&peer).is_some_and(|it| !self.refresh.has_stayed(peer, &it.run))
         });

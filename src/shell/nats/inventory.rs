@@ -91,7 +91,8 @@ impl InventoryRefresher {
             requester.add_to(&mut snapshot, &refresh.targets, HealthErrors::All).await;
             lister.count_voters(&mut snapshot, &refresh.targets).await;
             lister.find_meta_log(&mut snapshot, &peers).await;
-            lister.explain(&mut snapshot, vanished).await;
+            let suspected = refresh.suspected_orphans(&snapshot);
+            lister.explain(&mut snapshot, [vanished, suspected].concat()).await;
         }
         let Some(detail) = doubts else {
             return run_blocking(move || refresh.finish(&snapshot, &snapshot)).await;

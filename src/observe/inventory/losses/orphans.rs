@@ -6,7 +6,8 @@
 //! orphans until a replicated one has its Raft nodes back, which shows that the log has survived.
 //!
 //! That is a guess, for when `RAFTZ` is unavailable or a new log has outgrown the old one. If the log has gone
-//! backwards, every stream is an orphan, unless a stream that was created later has its Raft nodes back.
+//! backwards, every stream is an orphan, unless the log still has one that is at least as new, which shows in its
+//! Raft nodes or in `HEALTHZ`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,8 +56,8 @@ pub(crate) struct OrphanSearch {
     created_later: BTreeSet<AssetKey>,
     /// Whether this refresh has found that the meta log went backwards.
     has_new_proof: bool,
-    /// The latest creation time among the known streams that are `running`.
-    newest_running_ns: Option<i64>,
+    /// The latest creation time among the known streams that the meta log still has.
+    newest_assigned_ns: Option<i64>,
 }
 
 fn entry(key: &AssetKey) -> (Arc<str>, Arc<str>) {
@@ -84,6 +85,7 @@ impl OrphanSearch {
         &mut self,
         stream: &JudgedAsset<'_>,
         known: &StreamRecords,
+        is_assigned: bool,
         may_lack_log: impl Fn(PeerId) -> bool,
     ) {
         let nodes = || {
@@ -98,11 +100,13 @@ impl OrphanSearch {
             self.created_later.insert(stream.key.clone());
         } else if stream.configured > 1 && has_quorum {
             self.running.insert(stream.key.clone());
-            let created_ns = known.created_ns(stream.key).filter(|ns| *ns == stream.created_ns);
-            self.newest_running_ns = self.newest_running_ns.max(created_ns);
         } else if stream.configured > 1 && without_node().next().is_some() {
             self.orphaned.insert(stream.key.clone());
             self.has_new_orphan |= without_node().any(may_lack_log);
+        }
+        if stream.created_ns <= self.restart_ns && (is_assigned || self.running.contains(stream.key)) {
+            let created_ns = known.created_ns(stream.key).filter(|ns| *ns == stream.created_ns);
+            self.newest_assigned_ns = self.newest_assigned_ns.max(created_ns);
         }
     }
 
@@ -111,7 +115,7 @@ impl OrphanSearch {
     pub(crate) fn has_log_survived(&self) -> bool {
         let is_back = |before: &Orphans| self.running.iter().any(|key| before.streams.contains(&entry(key)));
         self.before.as_ref().is_some_and(|before| before.is_partial || is_back(before))
-            || (self.is_proven() && self.newest_running_ns.is_some())
+            || (self.is_proven() && self.newest_assigned_ns.is_some())
     }
 
     /// Turns a loss since the restart into an ordinary one, if the log has survived.
@@ -144,7 +148,7 @@ impl OrphanSearch {
         };
         // The log has the streams in the order of their creation.
         let is_in_log = |key: &AssetKey| {
-            self.is_proven() && known.created_ns(key).is_some_and(|ns| Some(ns) <= self.newest_running_ns)
+            self.is_proven() && known.created_ns(key).is_some_and(|ns| Some(ns) <= self.newest_assigned_ns)
         };
         let tracked: BTreeSet<AssetKey> =
             earlier.into_iter().filter(|key| is_tracked(key) && !is_in_log(key)).collect();

@@ -1,14 +1,15 @@
 //! The steps of a refresh that look for lost streams and messages.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::{InventoryBuilder, InventoryRefresh};
 use crate::base::name::{Name, PeerId};
-use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot};
+use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, TargetServer};
 use crate::observe::inventory::losses::{Hosting, Orphans};
 use crate::observe::inventory::{Inventory, LostStream, Placement, ProcessContinuity, TotalLoss};
 use crate::observe::replication::JudgedAsset;
-use crate::observe::wire::version::deletes_redeclared_streams;
+use crate::observe::wire::version::{deletes_redeclared_streams, healthz_can_deadlock};
 
 /// A stream that is missing after a restart of all servers, or was created again.
 pub(super) struct GoneStream {
@@ -41,6 +42,30 @@ impl InventoryRefresh {
         } else {
             Hosting::Other
         }
+    }
+
+    /// Whether the meta log has gone backwards since the last inventory; `None` if a position is unknown.
+    pub(super) fn has_lost_log(&self, snapshot: &AssetSnapshot) -> Option<bool> {
+        // Another group can take over the name of a retired one.
+        let is_same_group = snapshot.servers.keys().any(|peer| self.before.hosts.contains_key(peer));
+        let old_log = self.before.meta_log.as_ref().filter(|_| is_same_group)?;
+        Some(snapshot.meta_log.as_ref()?.has_gone_back_from(old_log))
+    }
+
+    /// Returns the R1 streams to ask `HEALTHZ` about after the meta log has gone backwards, in the same form as
+    /// [`Self::vanished`]. The newest come first, because one that is still assigned clears all older ones.
+    pub(crate) fn suspected_orphans(&self, snapshot: &AssetSnapshot) -> Vec<(TargetServer, AssetKey, bool)> {
+        let is_proven = self.before.proven_orphans(snapshot.began.wall_ns()).is_some()
+            || self.has_lost_log(snapshot) == Some(true);
+        let singles = self.before.placements.iter().filter(|it| is_proven && it.members.len() == 1);
+        let hosted = singles.filter_map(|it| Some((self.target(*it.members.first()?)?, it)));
+        let mut asked: Vec<_> = hosted
+            .filter(|(target, _)| !healthz_can_deadlock(target.version.as_str()))
+            .flat_map(|(target, it)| it.stream_keys().map(|key| (target.clone(), key, false)))
+            .filter(|(_, key, _)| snapshot.assets.contains_key(key))
+            .collect();
+        asked.sort_by_key(|(_, key, _)| Reverse(self.before.records.created_ns(key)));
+        asked
     }
 
     /// Returns a server's version if it can empty an R1 stream when it starts.

@@ -128,7 +128,8 @@ impl Watcher {
             let vanished = refresh.vanished(&snapshot);
             let peers = refresh.responding(&snapshot);
             cluster.find_meta_log(&mut snapshot, &peers);
-            cluster.explain(&mut snapshot, vanished);
+            let suspected = refresh.suspected_orphans(&snapshot);
+            cluster.explain(&mut snapshot, [vanished, suspected].concat());
             self.pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot.clone()), now);
             self.refreshes += 1;
         }

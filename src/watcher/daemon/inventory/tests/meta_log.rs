@@ -66,6 +66,21 @@ fn restart_that_keeps_the_log_is_silent() {
     assert_eq!(watcher.ok_to_stop(&stop(2)).0, Safety::Safe);
 }
 
+/// A power cut costs the log its latest entries, which are mostly about consumers and short-lived streams.
+#[test]
+fn r1_streams_that_are_still_assigned_are_no_orphans() {
+    for (assigned, expected) in [("NEWER", &NOTHING[..]), ("OLDER", &WARNING_THEN_PAGE)] {
+        let mut watcher = watching(&[("OLDER", &[1])]);
+        watcher.cluster.assets.insert("NEWER".into(), vec![3]);
+        watcher.cluster.change_all("NEWER", "/created", watcher.cluster.ago(0));
+        watcher.run(5);
+        restart(&mut watcher, [6, 90], |cluster| cluster.assigned = [assigned].into());
+        let events = watcher.run(10);
+        assert_eq!(severities_of("META_109", &events), expected);
+        assert!(!json!(events).to_string().contains("OLDER"), "{events:#?}");
+    }
+}
+
 /// A leader that was partitioned or frozen still claims its old term for a while.
 #[test]
 fn former_leader_without_a_quorum_proves_nothing() {

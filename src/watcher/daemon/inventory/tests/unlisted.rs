@@ -173,3 +173,16 @@ fn stream_deleted_before_its_server_is_removed_does_not_page() {
     watcher.cluster.size = 2;
     assert_eq!(severities_of("META_109", &watcher.run(90)), [""; 0]);
 }
+
+#[test]
+fn rolling_restart_of_other_servers_does_not_delay_a_page() {
+    let mut watcher = watching_files("2.15.4", &STREAMS);
+    watcher.cluster.restarts.push(3);
+    watcher.cluster.change(3, "R1", "", Value::Null);
+    let mut events = watcher.run(15);
+    watcher.cluster.restarts.push(2);
+    events.extend(watcher.run(10));
+    watcher.cluster.dead.insert(2);
+    events.extend(watcher.run(10));
+    assert_eq!(severities_of("META_107", &events), ["firing critical"]);
+}
