@@ -413,7 +413,7 @@ impl Forward {
             {
                 lines.extend(self.replay(record, now));
             } else if is_first {
-                self.dispatcher.record_earlier_page(record, reply, &mut self.systems, now);
+                orphans::record_earlier_page(record, &mut self.systems, now);
             }
         }
         lines.extend(self.dispatcher.send_due_resolutions(None, &mut self.systems, now));

@@ -76,9 +76,6 @@ pub(super) struct AlertmanagerAlert {
     pub(super) resolved_at: Option<Stamp>,
     /// The IDs of the open incidents that share this alert's labels.
     pub(super) incidents: BTreeSet<String>,
-    /// Whether this entry exists only to resolve an alert that another forwarder may have opened. Such a
-    /// resolution is posted once, without repetitions.
-    pub(super) is_foreign: bool,
     /// For an open alert that was restored from the state file, the time before which it isn't posted. The
     /// alert may have resolved during the restart.
     pub(super) held_until: Option<Stamp>,
@@ -96,7 +93,6 @@ impl AlertmanagerAlert {
             state,
             resolved_at: None,
             incidents: BTreeSet::new(),
-            is_foreign: false,
             held_until: None,
             paused_until: None,
         }
@@ -180,7 +176,7 @@ impl PostedStates {
             return Some(again).max(alert.paused_until);
         };
         let since_resolution = at.since(resolved_at);
-        if since_resolution < ENDS_TOLD && !alert.is_foreign {
+        if since_resolution < ENDS_TOLD {
             // Stop repeating after `ENDS_TOLD`, because each repetition keeps Alertmanager's notification
             // group alive. If the fault returns too late to count as flapping, its alert has the same labels
             // as before, and would be delayed by joining the old group.
@@ -270,12 +266,11 @@ impl PostedStates {
         serde_json::to_string(&alerts.collect::<Vec<_>>()).ok()
     }
 
-    /// Returns the log entry for delivering this alert; `None` unless the post opens or resolves one of our
-    /// own pages.
+    /// Returns the log entry for delivering this alert; `None` unless the post opens or resolves a page.
     fn delivered(&self, alert: &AlertmanagerAlert) -> Option<Delivered> {
         let is_resolution = alert.resolved_at.is_some();
         let is_repetition = self.logged_as_resolved.get(&alert.identity) == Some(&is_resolution);
-        if is_repetition || alert.is_foreign || !alert.identity.is_page() {
+        if is_repetition || !alert.identity.is_page() {
             return None;
         }
         // A resolved alert still has the summary from when it was firing, so quote it in the past tense.
@@ -336,6 +331,11 @@ impl PostedStates {
     pub(super) fn has_accepted(&self, alert: &AlertmanagerAlert) -> bool {
         self.accepted.get(&alert.identity).is_some_and(|(state, _)| *state == alert.state)
             && !self.critical_since.contains_key(&alert.identity)
+    }
+
+    /// Whether a critical alert was delivered, or its delivery has been tried.
+    pub(super) fn has_begun(&self, identity: &AlertIdentity) -> bool {
+        self.accepted.contains_key(identity) || self.critical_since.contains_key(identity)
     }
 
     /// Whether this alert needs no further post.

@@ -145,7 +145,7 @@ impl Alerts {
         self.changes += 1;
         let new = || AlertmanagerAlert::new(identity.clone(), Annotations::new(), since, self.changes);
         let alert = self.alerts.entry(identity.clone()).or_insert_with(new);
-        (alert.is_foreign, alert.held_until, alert.paused_until) = (false, None, None);
+        (alert.held_until, alert.paused_until) = (None, None);
         if alert.resolved_at.take().is_some() {
             alert.since = since;
             alert.state = self.changes;
@@ -164,23 +164,15 @@ impl Alerts {
         lines
     }
 
-    /// Schedules the resolution of an alert that another forwarder may have opened, unless we have it open
-    /// ourselves.
-    pub(super) fn resolve_foreign_alert(&mut self, resolution: Notification, now: Stamp) {
-        self.changes += 1;
-        let is_full = self.alerts.len() >= ALERTS_MAX;
-        match self.alerts.get_mut(&resolution.identity) {
-            Some(alert) if alert.resolved_at.is_some() => alert.state = self.changes,
-            None if !is_full => {
-                let Notification { identity, annotations, since, .. } = resolution;
-                let alert = AlertmanagerAlert::new(identity.clone(), annotations, since, self.changes);
-                self.alerts.insert(
-                    identity,
-                    AlertmanagerAlert { resolved_at: Some(now), is_foreign: true, ..alert },
-                );
-            }
-            Some(_) | None => {}
-        }
+    /// Drops the resolution of a page that we have never posted. It would only open the page's group in
+    /// Alertmanager, and so delay the next page.
+    pub(super) fn drop_needless_resolution(&mut self, identity: &AlertIdentity, receivers: &mut [Receiver]) {
+        self.remove_if(receivers, |alert, receivers| {
+            alert.identity == *identity
+                && identity.is_page()
+                && alert.resolved_at.is_some()
+                && !alertmanagers(receivers).any(|posted| posted.has_begun(identity))
+        });
     }
 
     /// Briefly fires an alert that resolved before Alertmanager ever saw it. It is sent as a warning, so that

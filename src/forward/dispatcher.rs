@@ -11,8 +11,7 @@ use super::resolutions::{Coverage, DeferredResolutions};
 use super::systems::{SystemId, Systems};
 use crate::base::log::Line;
 use crate::base::stamp::Stamp;
-use crate::message::{ActiveAlert, Event, Heartbeat, Severity, State};
-use crate::publish::history::{HistoryReply, IncidentRecord};
+use crate::message::{ActiveAlert, Heartbeat, State};
 
 /// The notifications that are on their way, the alerts that they have opened, and the receivers.
 #[derive(Clone, Debug, Default)]
@@ -101,11 +100,14 @@ impl Dispatcher {
         let posted = identity(&self.alerts);
         let mut lines: Vec<Line> =
             earlier.into_iter().flat_map(|notification| self.fan_out(notification, systems, now)).collect();
-        let unposted = identity(&self.alerts)
-            .filter(|identity| last.is_already_over && posted.as_ref() != Some(identity));
+        let unposted = identity(&self.alerts).filter(|identity| posted.as_ref() != Some(identity));
+        let is_already_over = last.is_already_over;
         lines.extend(self.fan_out(last, systems, now));
         if let Some(identity) = unposted {
-            self.alerts.fire_as_brief_warning(&identity, now);
+            if is_already_over {
+                self.alerts.fire_as_brief_warning(&identity, now);
+            }
+            self.alerts.drop_needless_resolution(&identity, &mut self.receivers);
         }
         lines
     }
@@ -118,13 +120,6 @@ impl Dispatcher {
         now: Stamp,
     ) -> Vec<Line> {
         self.revision += 1;
-        if notification.state == State::Firing
-            && notification.identity.is_critical()
-            && !notification.is_known_down
-            && !self.alerts.is_page(&notification.incident)
-        {
-            systems.entry(&notification.system).orphans.possible_partition = true;
-        }
         let open = self.alerts.open_incidents().get(&notification.incident);
         let relevance = Relevance::of(&notification, open.map(|it| &it.identity), self.only_firing);
         let notification = Notification { identity: self.alerts.identity_for(&notification), ..notification };
@@ -261,45 +256,9 @@ impl Dispatcher {
     }
 
     fn resolve_orphans(&mut self, heartbeat: &Heartbeat, systems: &mut Systems, now: Stamp) {
-        let (due, possible_partition) = orphans::take_resolutions(heartbeat, systems, self.coverage(), now);
-        for resolution in due {
+        for resolution in orphans::take_resolutions(heartbeat, systems, self.coverage(), now) {
             self.revision += 1;
             self.receivers.iter_mut().for_each(|receiver| receiver.enqueue_precaution(&resolution, now));
-            // Send the resolution to Alertmanager only after a possible partition, not after our own startup
-            // or a plain crash. Alertmanager expires alerts by itself within minutes, and a needless
-            // resolution delays the next page with the same labels.
-            if possible_partition {
-                self.alerts.resolve_foreign_alert(resolution, now);
-            }
-        }
-    }
-
-    /// Remembers a page that resolved before this forwarder first started. A previous forwarder may have lost
-    /// its state and left the page open at the receivers.
-    pub(super) fn record_earlier_page(
-        &mut self,
-        record: &IncidentRecord,
-        reply: &HistoryReply,
-        systems: &mut Systems,
-        now: Stamp,
-    ) {
-        let Some(raw) = record.events.values().next_back() else { return };
-        let event = serde_json::from_str::<Event>(raw.get()).ok();
-        let resolution =
-            event.filter(|event| event.state == State::Resolved && event.severity == Severity::Critical);
-        if let Some(resolution) = resolution {
-            let mut resolution = Notification::of_event(&resolution, raw.get(), now);
-            // Resolve the alert as a page of its own. Another forwarder may have paged for it, even if the
-            // watchers' history shows it only as a symptom of a lost quorum.
-            resolution.identity.quorum_incident = None;
-            if reply.incidents.iter().any(|later| later.overtakes(record)) {
-                // Alertmanager would announce "s1 is back" under the labels of the later incident. PagerDuty gets no
-                // text, and has a key for each incident. Those of a lost quorum share one, so they wait for the last.
-                let receivers = self.receivers.iter_mut().filter(|_| !resolution.identity.is_quorum());
-                receivers.for_each(|receiver| receiver.enqueue_precaution(&resolution, now));
-            } else {
-                systems.entry(&resolution.system).orphans.record_resolution(resolution);
-            }
         }
     }
 

@@ -12,7 +12,7 @@ use crate::base::name::{printable, shortened};
 use crate::base::stamp::{Stamp, human_duration, parse_wall_ns};
 use crate::base::system_id::looks_generated;
 use crate::decide::check;
-use crate::message::{ActiveAlert, CauseKind, Event, Heartbeat, Reason, Severity, State};
+use crate::message::{ActiveAlert, Event, Heartbeat, Reason, Severity, State};
 use crate::publish::event::summary_parts::{HEADLINE_MAX, SummaryParts, clipped};
 
 const TEXT_MAX: usize = 8 << 10;
@@ -54,9 +54,6 @@ pub(super) struct Notification {
     pub(super) is_reminder: bool,
     /// Whether the event was fetched from the history after its incident had resolved.
     pub(super) is_already_over: bool,
-    /// Whether the alert's peer is known to have crashed or stopped, which rules out a partition as the
-    /// cause.
-    pub(super) is_known_down: bool,
 }
 
 /// Notifications of one incident that are sent or deferred together, in order.
@@ -107,7 +104,6 @@ impl Notification {
             has_own_key: false,
             is_catch_up: false,
             is_reminder: false,
-            is_known_down: false,
             is_already_over: false,
             id,
             incident,
@@ -137,14 +133,11 @@ impl Notification {
         if !advice.is_empty() {
             annotations.insert("description".into(), shortened(&advice.join("\n"), TEXT_MAX));
         }
-        let cause = event.cause.as_ref().map(|cause| cause.kind);
         Self {
             seq: event.seq,
             writer: event.monitor.instance.clone(),
             is_catch_up: event.recovered_at.is_some(),
             is_reminder: event.reason == Reason::Reminder,
-            is_known_down: cause
-                .is_some_and(|kind| [CauseKind::Crashed, CauseKind::Stopping].contains(&kind)),
             since: parse_time_or_now(&event.since, now),
             system,
             ..notification
@@ -268,7 +261,7 @@ impl Notification {
     }
 
     /// Creates a resolution for a meta group's lost quorum without knowing its incident ID. PagerDuty matches
-    /// it by the deduplication key that all forwarders share, and Alertmanager by its labels.
+    /// it by the deduplication key that all forwarders share.
     pub(super) fn of_quorum_resolution(system: Option<String>, group: &str, now: Stamp) -> Self {
         let identity = AlertIdentity::new(code::META_006, Severity::Critical, group, None, system.as_deref());
         let incident = identity.quorum_key();

@@ -2,9 +2,13 @@
 //!
 //! Suppose that a partitioned forwarder pages about a lost quorum or missing heartbeats, and its host is then
 //! replaced. Nobody would resolve that page. Such a forwarder may also keep a page open that our side has
-//! resolved. We never see these pages, but we can derive their deduplication keys and labels. So once a group
-//! is healthy after an outage, we send their resolutions to PagerDuty and Alertmanager, which both ignore the
-//! resolution of an alert that isn't open.
+//! resolved. We never see these pages, but we can derive their deduplication keys. So once a group
+//! is healthy after an outage, we send their resolutions to PagerDuty, which ignores the resolution of an alert
+//! that isn't open.
+//!
+//! Alertmanager gets none of them, and expires an orphan by itself. Even a needless resolution opens the alert's
+//! group there, so the next page with those labels would wait for `group_interval`, and be lost if its outage
+//! ended first (measured on 0.25.0).
 
 use super::alerts::Alerts;
 use super::notification::Notification;
@@ -12,23 +16,23 @@ use super::resolutions::Coverage;
 use super::systems::{SystemId, Systems};
 use crate::base::stamp::Stamp;
 use crate::message::incidents::SYSTEMS_MAX;
-use crate::message::{EventGroup, Heartbeat};
+use crate::message::{Event, EventGroup, Heartbeat, Severity, State};
+use crate::publish::history::IncidentRecord;
 
 /// Returns the resolutions of pages that other forwarders may have left open, in the groups that this heartbeat
-/// shows to be healthy again, and whether the outage may have been a partition. The heartbeat must have arrived
-/// on time, because a delayed one may predate a new outage.
+/// shows to be healthy again. The heartbeat must have arrived on time, because a delayed one may predate a new
+/// outage.
 pub(super) fn take_resolutions(
     heartbeat: &Heartbeat,
     systems: &mut Systems,
     coverage: Coverage<'_>,
     now: Stamp,
-) -> (Vec<Notification>, bool) {
+) -> Vec<Notification> {
     let aliases = heartbeat.system_aliases.iter().take(SYSTEMS_MAX).cloned().map(Some);
     let ids: Vec<SystemId> = [heartbeat.system.clone()].into_iter().chain(aliases).collect();
     let mut orphans = std::mem::take(&mut systems.entry(&heartbeat.system).orphans);
     for (_, former) in systems.iter_mut().filter(|(id, it)| it.orphans.had_outage && ids.contains(id)) {
         orphans.record_outage(None);
-        orphans.possible_partition |= former.orphans.possible_partition;
         std::mem::take(&mut former.orphans)
             .resolutions
             .into_iter()
@@ -37,7 +41,6 @@ pub(super) fn take_resolutions(
     // Count an unreachable site as an outage, because its forwarders may open pages that we never learn
     // of.
     for group in heartbeat.groups.iter().filter(|group| group.is_unreachable()) {
-        orphans.possible_partition |= orphans.swept.contains(&group.name);
         orphans.record_outage(Some(&group.name));
     }
     orphans.swept.retain(|name| heartbeat.groups.iter().any(|group| group.name == *name));
@@ -66,13 +69,25 @@ pub(super) fn take_resolutions(
                 .then(|| Notification::of_heartbeats_resumed(systems.heartbeat_gap(id, now), now)),
         );
     }
-    let possible_partition = orphans.possible_partition;
-    let is_all_over =
-        !healthy.is_empty() && orphans.resolutions.is_empty() && coverage.lasting_pages().next().is_none();
-    orphans.possible_partition &= !is_all_over;
     orphans.swept.extend(healthy);
     systems.entry(&heartbeat.system).orphans = orphans;
-    (due, possible_partition)
+    due
+}
+
+/// Remembers a page that resolved before this forwarder first started. A previous forwarder may have lost
+/// its state and left the page open at PagerDuty.
+pub(super) fn record_earlier_page(record: &IncidentRecord, systems: &mut Systems, now: Stamp) {
+    let Some(raw) = record.events.values().next_back() else { return };
+    let event = serde_json::from_str::<Event>(raw.get()).ok();
+    let resolution =
+        event.filter(|event| event.state == State::Resolved && event.severity == Severity::Critical);
+    if let Some(resolution) = resolution {
+        let mut resolution = Notification::of_event(&resolution, raw.get(), now);
+        // Resolve the alert as a page of its own. Another forwarder may have paged for it, even if the
+        // watchers' history shows it only as a symptom of a lost quorum.
+        resolution.identity.quorum_incident = None;
+        systems.entry(&resolution.system).orphans.record_resolution(resolution);
+    }
 }
 
 /// Whether the heartbeat shows a group as healthy (`calm`), or at least with all its peers online.

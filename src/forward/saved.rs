@@ -128,7 +128,6 @@ impl SavedForward {
         for open in alerts.open_incidents().values().filter(|open| !open.identity.is_quiet()) {
             let system = systems.entry(&open.system);
             system.is_unmonitored = system.silence.is_none();
-            system.orphans.possible_partition |= open.identity.is_critical();
         }
         for (id, until) in self.known_until {
             systems.entry(&Some(id)).history_known_until = Some(until);

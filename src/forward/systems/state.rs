@@ -67,8 +67,6 @@ pub(in crate::forward) struct Blindness {
 pub(in crate::forward) struct Orphans {
     /// Whether the system has had an outage since our start.
     pub(in crate::forward) had_outage: bool,
-    /// Whether the last outage may have been a partition, and not just a crashed or stopped server.
-    pub(in crate::forward) possible_partition: bool,
     /// The groups for which we have already resolved other forwarders' pages since their last outage.
     pub(in crate::forward) swept: BTreeSet<String>,
     /// The resolutions that another forwarder may have missed.
@@ -87,7 +85,6 @@ impl Orphans {
     /// meta group is healthy.
     pub(in crate::forward) fn record_resolution(&mut self, resolution: Notification) {
         self.record_outage(resolution.identity.group.as_deref());
-        self.possible_partition = true;
         self.resolutions.retain(|known| known.incident != resolution.incident);
         if self.resolutions.len() < ALERTS_MAX {
             self.resolutions.push(resolution);

@@ -393,21 +393,39 @@ fn flapping_alert_gets_new_start_time() {
     assert_eq!([&alerts[0]["labels"]["flaps"], &alerts[0]["startsAt"]], ["1", &wall(6)]);
 }
 
+/// A resolution opens its group in Alertmanager, where the next page then waits for `group_interval`.
 #[test]
-fn orphaned_alertmanager_alerts_are_resolved_only_after_possible_partition() {
+fn alertmanager_gets_no_resolution_for_alert_that_never_fired() {
     let mut harness = watching();
-    for (cause, foreign_resolutions) in [("frozen_or_partitioned", 2), ("crashed", 0), ("stopping", 0)] {
+    for cause in ["frozen_or_partitioned", "crashed", "stopping"] {
         let mut page = json!(Event { timestamp: wall(harness.now), ..event(cause, 1, State::Firing) });
         page["cause"]["kind"] = cause.into();
         harness.posts.clear();
         harness.raw(&page);
+        harness.post(|_| OK);
         harness.publish(&event(cause, 2, State::Resolved));
-        harness.pass(4, Some(&heartbeat_with_groups(&[3], &[])));
-        assert_eq!(
-            harness.alerts().iter().filter(|(_, name, _)| !name.starts_with("META_001")).count(),
-            foreign_resolutions,
-            "{cause}"
-        );
+        let resolved_at = wall(harness.now);
+        harness.pass(10, Some(&heartbeat_with_groups(&[3], &[])));
+        let alerts = harness.alerts();
+        assert!(alerts.iter().all(|(_, name, _)| name == "META_001/critical"), "{cause}: {alerts:?}");
+        assert_eq!(alerts.last().unwrap().2, resolved_at, "{cause}");
+        assert!(harness.pagerduty_posts().contains(&(QUORUM.to_owned(), false)), "{cause}");
+    }
+}
+
+#[test]
+fn alertmanager_gets_no_resolution_for_outage_that_was_over_on_arrival() {
+    for has_paged in [false, true] {
+        let mut harness = watching();
+        harness.pass(20, Some(&heartbeat_with_groups(&[3], &[])));
+        harness.raw(&json!(Event { timestamp: wall(12), ..quorum("q", 1, State::Firing) }));
+        if has_paged {
+            harness.pass(10, Some(&heartbeat_with_groups(&[1], &[&quorum("q", 1, State::Firing)])));
+        }
+        harness.posts.clear();
+        harness.publish(&quorum("q", 2, State::Resolved));
+        harness.pass(10, Some(&heartbeat_with_groups(&[3], &[])));
+        assert_eq!(!harness.alerts().is_empty(), has_paged, "{:?}", harness.alerts());
     }
 }
 

@@ -159,8 +159,8 @@ fn alert_missed_by_forwarder_is_skipped_if_it_resolves_soon() {
 }
 
 #[test]
-fn first_start_resolves_an_overtaken_page_only_at_pagerduty() {
-    for (later_peer, expected) in [(None, vec!["removed"]), (Some("s2"), vec!["back", "removed"])] {
+fn first_start_resolves_earlier_pages_only_at_pagerduty() {
+    for later_peer in [None, Some("s2")] {
         let mut harness = Harness::new(&BOTH);
         harness.forward.set_audience(0, ReceiverAudience::Pager);
         let mut log = IncidentLog::default();
@@ -189,6 +189,6 @@ fn first_start_resolves_an_overtaken_page_only_at_pagerduty() {
         };
         let sent_to =
             |receiver| Vec::from_iter(["back", "removed"].into_iter().filter(|it| is_sent_to(receiver, it)));
-        assert_eq!((sent_to(0), sent_to(1)), (vec!["back", "removed"], expected));
+        assert_eq!((sent_to(0), sent_to(1)), (vec!["back", "removed"], Vec::new()));
     }
 }

@@ -183,9 +183,7 @@ fn recovery_resolves_pages_of_other_forwarders() {
     (0..100).for_each(|_| harness.beat("ok", &[], &[]));
     let ends = ["a", "quorum.sys.default", "quiet.sys"].map(|key| (format!("metawatch.{key}"), false));
     assert_eq!(harness.pagerduty_posts(), ends);
-    let foreign = harness.alerts().into_iter().filter(|(_, name, _)| !name.starts_with("META_001"));
-    let once = ["MetawatchQuiet/critical", "META_006/critical"].map(|name| (4, name.to_owned(), wall(4)));
-    assert_eq!(foreign.collect::<Vec<_>>(), once);
+    assert!(harness.alerts().iter().all(|(_, name, _)| name.starts_with("META_001")));
     assert!(harness.keys_at(0).is_empty() && harness.keys_at(1).is_empty());
 }
 
@@ -197,9 +195,18 @@ fn start_without_state_file_resolves_leftover_pages() {
     harness.beat("ok", &[], &[]);
     let ends = ["a", "quorum.sys.default", "quiet.sys"].map(|key| (format!("metawatch.{key}"), false));
     assert_eq!(harness.pagerduty_posts(), ends);
-    // The resolution is backdated by 10 s, because Alertmanager's clock isn't known yet and may be behind
-    // ours.
-    assert!(harness.alerts().contains(&(102, "META_001/critical".to_owned(), wall(92))));
+    assert_eq!(harness.alerts(), []);
+}
+
+/// Alertmanager's clock isn't known before its first response, and may be behind ours.
+#[test]
+fn first_resolution_after_restart_is_backdated() {
+    let mut harness = Harness::new(&[ReceiverKind::Alertmanager]);
+    harness.publish(&event("a", 1, State::Firing));
+    harness.restart(&[ReceiverKind::Alertmanager], 100);
+    harness.posts.clear();
+    harness.publish(&event("a", 2, State::Resolved));
+    assert_eq!(harness.alerts(), [(100, "META_001/critical".to_owned(), wall(90))]);
 }
 
 #[test]

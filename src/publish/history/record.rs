@@ -355,12 +355,6 @@ impl IncidentRecord {
         self.kept_running && self.outages() == 1
     }
 
-    /// Whether this is a later incident of the same alert as `other`.
-    pub(crate) fn overtakes(&self, other: &Self) -> bool {
-        (&self.check, &self.group, &self.peer) == (&other.check, &other.group, &other.peer)
-            && self.since > other.since
-    }
-
     pub(crate) fn is_open(&self) -> bool {
         self.ended.is_none() && !self.end_unknown
     }

@@ -71,7 +71,7 @@ fn page_arrives_after_receiver_recovers() {
 fn quorum_page_resolves_after_host_replacement() {
     let replaced = Fault::HostDies(0, StateFile::Lost).during(35_000, 45_000);
     let counts = assert_promises_kept(4, 3, partition_host(0, 0, 40_000).chain([replaced]));
-    assert_eq!(counts.with_an_orphan, 1, "only the webhook keeps it");
+    assert_eq!(counts.with_an_orphan, 1, "only PagerDuty gets its resolution");
 }
 
 #[test]

@@ -8,8 +8,8 @@ pub(super) struct Counts {
     pub(super) with_a_page: u64,
     pub(super) with_a_lost_page: u64,
     pub(super) with_an_endless_page: u64,
-    /// Outages that left a page open at the webhook, because every forwarder that had posted the page had
-    /// stopped or lost its state.
+    /// Outages that left a page open at the webhook or Alertmanager, because every forwarder that had posted the
+    /// page had stopped or lost its state.
     pub(super) with_an_orphan: u64,
     pub(super) with_a_surplus_page: u64,
     /// Outages in which an in-flight resolution from an earlier fault closed the page, so that it had to be
@@ -38,7 +38,7 @@ impl fmt::Display for Counts {
         write!(
             f,
             "{outages} outages, {with_a_page} paged. Promise 1 broken: {with_a_lost_page}. Promise 2 broken: \
-             {with_an_endless_page}. Left open at the webhook by a lost host: {with_an_orphan}. With a surplus page: \
+             {with_an_endless_page}. Left open by a lost host: {with_an_orphan}. With a surplus page: \
              {with_a_surplus_page} ({share:.1} %). Closed by an end that was on its way: {with_a_racing_resolution}. \
              Paged by a starting forwarder when it was over: {with_a_stale_page}. Over PagerDuty's rate limit: \
              {over_the_rate_limit}."

@@ -203,12 +203,12 @@ impl Site {
         self.story.now > self.judge.last_true(page).max(unhealthy_at + lasts) + PAGE_CLOSES_WITHIN
     }
 
-    /// Checks promise 2: every page is eventually resolved. A webhook page that no running forwarder
-    /// remembers can't be resolved, so the test counts it as an orphan and closes it instead of failing.
+    /// Checks promise 2: every page is eventually resolved. If no running forwarder remembers a page, a webhook
+    /// keeps it and Alertmanager expires it, so the test counts it as an orphan and closes it instead of failing.
     fn judge_open_pages(&mut self, unhealthy_at: i64, counts: &mut Counts) -> Result<(), String> {
         let overdue = self.receivers.open.iter().filter(|(_, page)| self.is_overdue(page, unhealthy_at));
         let (orphans, endless): (Vec<_>, Vec<_>) = overdue.partition(|((receiver, _), page)| {
-            *receiver == Receiver::Webhook && !page.known_to.iter().any(|host| self.forwarder_runs(*host))
+            *receiver != Receiver::PagerDuty && !page.known_to.iter().any(|host| self.forwarder_runs(*host))
         });
         if endless.is_empty() {
             let keys: Vec<_> = orphans.into_iter().map(|(key, _)| key.clone()).collect();
