@@ -160,6 +160,8 @@ pub(crate) struct Forward {
     silence: SilenceDetector,
     history_cursor: HistoryCursor,
     dispatcher: Dispatcher,
+    /// The time until which the pages from the state file are held; `None` afterwards.
+    restored_until: Option<Stamp>,
 }
 
 impl Forward {
@@ -172,6 +174,7 @@ impl Forward {
             silence: SilenceDetector::new(now),
             history_cursor: HistoryCursor::default(),
             dispatcher: Dispatcher { receivers, only_firing: rules.only_firing, ..Dispatcher::default() },
+            restored_until: None,
             rules,
         }
     }
@@ -216,13 +219,15 @@ impl Forward {
 
     /// Continues from a saved state. Call this before anything else.
     pub(crate) fn restore(&mut self, saved: SavedForward, now: Stamp) -> Vec<Line> {
+        self.restored_until = saved.held_until_ns.map(|wall_ns| Stamp::at_wall(wall_ns, now));
         saved.restore(&mut self.dispatcher, &mut self.systems, now)
     }
 
     /// Delays the pages that were restored from the state file, because they may have resolved while the
     /// forwarder was down. Call this after [`Self::restore`].
     pub(crate) fn hold_restored_pages(&mut self, now: Stamp) {
-        let until = now.plus(LATE_WAIT);
+        let until = *self.restored_until.insert(held::restored_until(self.restored_until, now));
+        self.dispatcher.revision += 1;
         self.dispatcher.alerts.hold(until);
         for receiver in &mut self.dispatcher.receivers {
             if let ReceiverBacklog::Events(queue) = &mut receiver.backlog {
@@ -235,8 +240,9 @@ impl Forward {
     /// has accepted.
     pub(crate) fn save(&self) -> SavedForward {
         let Dispatcher { held, deferred, .. } = &self.dispatcher;
+        let held_until = held.next_release_at().into_iter().chain(self.restored_until).min();
         if held.next_release_at().is_none() && deferred.resolutions().next().is_none() {
-            return SavedForward::of(&self.dispatcher, &self.systems);
+            return SavedForward::of(&self.dispatcher, &self.systems, held_until);
         }
         // The state file has no place for held notifications and deferred resolutions, so save them as queued.
         // They still won't page at once, because all restored pages are delayed after a restart.
@@ -250,7 +256,7 @@ impl Forward {
             let written_at = Stamp::at_wall(written_ns, systems.started);
             dispatcher.send_deferred(&incident, &mut systems, written_at);
         }
-        SavedForward::of(&dispatcher, &systems)
+        SavedForward::of(&dispatcher, &systems, held_until)
     }
 
     /// Handles a received alert event. `raw` is its original payload.
@@ -453,6 +459,8 @@ impl Forward {
         let expected = self.systems.incidents.expected();
         let mut lines = self.report_missing_heartbeats(now);
         self.dispatcher.revision += u64::from(self.systems.incidents.expected() != expected);
+        self.dispatcher.revision +=
+            u64::from(self.restored_until.take_if(|at| now.has_reached(*at)).is_some());
         lines.extend(self.dispatcher.release_overdue(&mut self.systems, now));
         lines.extend(self.expire_alerts(now));
         self.systems.forget_evidence(self.deaf, self.rules.keep, now);
@@ -540,7 +548,11 @@ impl Forward {
         let posts =
             receivers.iter().filter_map(|receiver| receiver.next_at(alerts.by_identity(), systems, now));
         let timers = self.quiet_at().into_iter().chain(resends).chain(kept).chain(unmonitored);
-        timers.chain(held.next_release_at()).chain(posts).min_by_key(|at| at.steady_ns())
+        timers
+            .chain(held.next_release_at())
+            .chain(self.restored_until)
+            .chain(posts)
+            .min_by_key(|at| at.steady_ns())
     }
 
     /// Whether all notifications that are due have been delivered.

@@ -18,6 +18,15 @@ use crate::message::State;
 /// within 15 s, even if two heartbeat intervals have already passed.
 pub(super) const LATE_WAIT: Duration = Duration::from_secs(10);
 
+/// The least time for which a restored page is held, so that the watchers' history can show that it has resolved.
+const RESTORED_WAIT_MIN: Duration = Duration::from_secs(2);
+
+/// Returns the time until which the pages from the state file are held. A hold that the restart has interrupted
+/// keeps its deadline, or a forwarder that restarts every few seconds would never page.
+pub(super) fn restored_until(interrupted: Option<Stamp>, now: Stamp) -> Stamp {
+    now.plus(interrupted.map_or(LATE_WAIT, |until| until.since(now).clamp(RESTORED_WAIT_MIN, LATE_WAIT)))
+}
+
 /// How an event reached the forwarder, which determines whether it may be outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Arrival {

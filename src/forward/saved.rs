@@ -49,6 +49,9 @@ pub(crate) struct SavedForward {
     names: Vec<(Option<String>, String)>,
     #[serde(default)]
     known_until: BTreeMap<String, i64>,
+    /// The earliest deadline of the pages that were being held, in nanoseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) held_until_ns: Option<i64>,
     /// What each webhook in `waiting` has accepted, in the same order; `None` in the files of earlier
     /// releases.
     #[serde(default)]
@@ -84,7 +87,7 @@ impl SavedForward {
         runs.map(|run| [run, &webhooks].concat()).chain([webhooks.clone()]).collect()
     }
 
-    pub(super) fn of(dispatcher: &Dispatcher, systems: &Systems) -> Self {
+    pub(super) fn of(dispatcher: &Dispatcher, systems: &Systems, held_until: Option<Stamp>) -> Self {
         let Dispatcher { alerts, receivers, .. } = dispatcher;
         let webhooks = || receivers.iter().filter_map(|it| Some((it, it.backlog.queue()?)));
         let waiting = webhooks().map(|(receiver, queue)| (receiver.name.clone(), queue.saved())).collect();
@@ -97,6 +100,7 @@ impl SavedForward {
             fingerprints,
             receivers: receivers.iter().map(|receiver| receiver.name.clone()).collect(),
             known_until: known_until.collect(),
+            held_until_ns: held_until.map(Stamp::wall_ns),
             accepted: Some(webhooks().map(|(receiver, _)| receiver.accepted.clone()).collect()),
             expected: systems.incidents.expected(),
             last_beats: systems.list(|it| it.last_heartbeat_ms),

@@ -429,6 +429,61 @@ fn alertmanager_gets_no_resolution_for_outage_that_was_over_on_arrival() {
     }
 }
 
+/// Returns the times at which PagerDuty and Alertmanager first get an outage, if the forwarder starts every
+/// `lifetime` seconds from second 40 on.
+fn first_pages_with_restarts(lifetime: u64) -> [Option<u64>; 2] {
+    let (mut harness, lost) = (watching(), quorum("q", 1, State::Firing));
+    harness.reboot(30);
+    let mut first = [None; 2];
+    while harness.now < 100 {
+        let history = harness.history_of(&[&lost]);
+        harness.forward.catch_up(&history, at(harness.now));
+        harness.pass(lifetime, Some(&heartbeat_with_groups(&[1], &[&lost])));
+        first[0] = first[0].or(harness.triggers_of(QUORUM).first().copied());
+        first[1] = first[1].or(harness.alerts().first().map(|(at, ..)| *at));
+        harness.reboot(0);
+    }
+    first
+}
+
+#[test]
+fn restarts_do_not_begin_the_hold_again() {
+    assert_eq!(first_pages_with_restarts(60), [Some(50); 2]);
+    for lifetime in 3..10 {
+        let first = first_pages_with_restarts(lifetime);
+        assert!(
+            first.iter().all(|at| at.is_some_and(|at| (50..=52).contains(&at))),
+            "{lifetime} s: {first:?}"
+        );
+    }
+}
+
+#[test]
+fn page_held_before_long_downtime_waits_for_history() {
+    for is_over in [false, true] {
+        let (mut harness, page) = (watching(), event("a", 1, State::Firing));
+        harness.reboot(30);
+        harness.pass(4, Some(&heartbeat_with_groups(&[2], &[&page])));
+        harness.reboot(600);
+        harness.pass(1, None);
+        harness.query_history(&[("a", is_over.then_some(600))]);
+        harness.pass(1, None);
+        assert_eq!(harness.triggers_of("metawatch.a").len(), usize::from(!is_over));
+    }
+}
+
+#[test]
+fn start_after_finished_hold_gets_a_whole_hold() {
+    let (mut harness, page) = (watching(), event("a", 1, State::Firing));
+    harness.publish(&page);
+    harness.reboot(1);
+    harness.pass(20, Some(&heartbeat_with_groups(&[2], &[&page])));
+    harness.reboot(1);
+    let started = harness.now;
+    harness.pass(20, Some(&heartbeat_with_groups(&[2], &[&page])));
+    assert_eq!(harness.alerts()[0].0, started + 10);
+}
+
 #[test]
 fn healthy_leaf_alone_does_not_resolve_missing_heartbeat_alert() {
     let mut harness = with_audiences();
