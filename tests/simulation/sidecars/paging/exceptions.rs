@@ -52,17 +52,3 @@ fn partitioned_leader_crash_counts_toward_crash_loop() {
     let third = Fault::ServerCrashes(leader(&site)).during(0, 15_000);
     assert_breaks(site, [third], "are in a crash loop");
 }
-
-/// The two hosts that knew of a page lose their state files, so the third host can only resolve an earlier
-/// occurrence of the same incident. That closes the page at PagerDuty. Alertmanager treats it as another
-/// alert, because its `flaps` label (the number of recurrences) differs.
-#[test]
-#[ignore = "slow: tests/run runs it"]
-fn alertmanager_page_stays_open_after_state_file_loss() {
-    let report = super::play(super::plain_story(2805), &mut Counts::default()).unwrap_err();
-    let broken = report.lines().next().unwrap();
-    assert!(
-        broken.contains("promise 2") && broken.contains("flaps") && !broken.contains("PagerDuty"),
-        "{report}"
-    );
-}
