@@ -5,6 +5,7 @@ mod disabled_jetstream;
 mod long_names;
 mod removal;
 mod supercluster;
+mod total_outage;
 mod watcher_explanations;
 
 use std::time::Duration;

@@ -1,7 +1,9 @@
-//! META_108: all servers of a meta group were down at once. No alert can be published meanwhile, so this one
-//! fires when they are back, and resolves when they have a leader. This check is specific to metawatch.
+//! META_108: all servers of a meta group have restarted together. No alert can be published meanwhile, so this
+//! one fires when they are back, and resolves when they have a leader. This check is specific to metawatch.
 //!
 //! Source: `server.id` of each peer's own reply, before and after a time without any reply.
+
+use std::time::Duration;
 
 use super::level::{fault, without_data};
 use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
@@ -10,6 +12,10 @@ use crate::base::name::{Name, join_some};
 use crate::base::stamp::{human_duration, millis};
 use crate::message::{Measure, Severity, Unit};
 use crate::observe::view::{Answer, GroupView, OutageStage, TotalOutage};
+
+/// How long we must have polled without a response to say that all servers were down. If they restart in quick
+/// succession, we can lose one connection after another although some server is always running.
+const DOWN_MIN: Duration = Duration::from_secs(10);
 
 pub(super) const CHECK: Check = Check {
     code: code::META_108,
@@ -76,9 +82,9 @@ fn explain(mut result: Finding, group: &GroupView, total_outage: &TotalOutage) -
 
 fn headline(TotalOutage { since, until, facts }: &TotalOutage) -> String {
     let lasted = human_duration(until.since(*since));
-    match (facts.is_certain, facts.was_watched) {
+    match (facts.is_certain, facts.was_watched && until.since(*since) >= DOWN_MIN) {
         (true, true) => format!("all servers were down, with no response for {lasted}"),
-        (true, false) => format!("all servers were down for up to {lasted}"),
+        (true, false) => format!("all servers restarted within {lasted}"),
         (false, _) => format!("all servers restarted during a monitoring gap of {lasted}"),
     }
 }

@@ -1,0 +1,26 @@
+//! META_108 claims no more than the watcher has seen.
+
+use super::watcher_explanations::System;
+
+const BACK: &str = "all well; s1 restarted; s2 restarted; s3 restarted; nobody leads";
+
+fn summary(system: &System) -> &str {
+    let events = &system.watcher.events;
+    &events.iter().find(|event| event.check == "META_108").unwrap_or_else(|| panic!("{events:#?}")).summary
+}
+
+#[test]
+fn servers_were_down_only_after_long_watched_silence() {
+    for (seconds, is_replaced, words) in [
+        (25, false, "all servers were down, with no response for 26 s"),
+        (1, false, "all servers restarted within 2.0 s"),
+        (25, true, "all servers restarted within 26 s"),
+    ] {
+        let mut system = System::on("2.15", &[(seconds, "s1 crashed; s2 crashed; s3 crashed")]);
+        if is_replaced {
+            system.replace_watcher(false);
+        }
+        system.play(&[(1, BACK), (3, "nobody leads")]);
+        assert!(summary(&system).contains(words), "{}", summary(&system));
+    }
+}
