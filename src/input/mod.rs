@@ -1,5 +1,6 @@
 //! Evaluates recordings, saved replies, `/jsz` responses and pasted text. The shell opens and unpacks the files.
 
+mod encoding;
 mod monitoring_port;
 mod pasted;
 mod peer_limit;

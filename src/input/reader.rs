@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
+use super::encoding::Encoding;
 use super::monitoring_port::LatestResponses;
 use super::pasted::{self, Paste};
 use super::peer_limit;
@@ -100,6 +101,8 @@ pub(crate) struct InputReader<'a> {
     has_skipped_outage: bool,
     /// Whether the input was too large to parse as pasted text, and was parsed only as JSON.
     is_over_paste_limit: bool,
+    /// The worst encoding of the pasted text, and of the text that could not be read.
+    encoding: Encoding,
 }
 
 impl<'a> InputReader<'a> {
@@ -131,10 +134,15 @@ impl<'a> InputReader<'a> {
             damaged_tail_line: None,
             has_skipped_outage: false,
             is_over_paste_limit: false,
+            encoding: Encoding::Utf8,
         }
     }
 
     pub(crate) fn read(mut self, content: Content) -> Result<PlaybackResult, Failure> {
+        self.play_content(content).map_err(|failure| self.encoding.explain(failure))
+    }
+
+    fn play_content(&mut self, content: Content) -> Result<PlaybackResult, Failure> {
         let mut remarks = Vec::new();
         match content {
             Content::Text(text) if self.wants_verdict() => remarks = self.read_paste_or_json(text)?,
@@ -149,6 +157,12 @@ impl<'a> InputReader<'a> {
             }
             return Err(self.input_error("contains no readable poll or server reply"));
         };
+        // A recording can have NULs after `logrotate` has truncated it, and its later polls supersede them.
+        if self.encoding == Encoding::Garbled && self.is_recording != Some(true) {
+            let message =
+                format!("{} has NUL characters or mixed encodings, which could hide an outage", self.name);
+            return Err(Failure::new(FailureKind::Input, message, "pass each part by itself"));
+        }
         let is_open = step
             .findings
             .iter()
@@ -188,6 +202,7 @@ impl<'a> InputReader<'a> {
             self.read_text(Box::new(Cursor::new(head).chain(text)))?;
             return Ok(Vec::new());
         }
+        self.encoding = Encoding::of(&head);
         let json = match pasted::read(&head, &self.name)? {
             Some(Paste::Views { responses, remarks }) => {
                 self.port_responses = responses;
@@ -220,7 +235,9 @@ impl<'a> InputReader<'a> {
                 if self.handle_object(found)? {
                     (useful_line, skipped_values) = (items.line, 0);
                 } else {
-                    self.has_skipped_outage |= pasted::may_show_outage(&buffer.text[start..items.at]);
+                    let skipped = &buffer.text[start..items.at];
+                    self.has_skipped_outage |= pasted::may_show_outage(skipped);
+                    self.encoding = self.encoding.max(Encoding::of(skipped));
                 }
                 start = items.at;
             }

@@ -26,8 +26,14 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Returns the text of a small file.
 pub(crate) fn read_to_string(path: &Path) -> io::Result<String> {
-    String::from_utf8(read(path)?)
-        .map_err(|_| io::Error::new(ErrorKind::InvalidData, "its encoding is neither UTF-8 nor UTF-16"))
+    let invalid = |why| io::Error::new(ErrorKind::InvalidData, why);
+    match String::from_utf8(read(path)?) {
+        Ok(text) if text.contains('\0') => {
+            Err(invalid("it has NUL characters, as in UTF-16 without a byte order mark"))
+        }
+        Ok(text) => Ok(text),
+        Err(_) => Err(invalid("its encoding is neither UTF-8 nor UTF-16")),
+    }
 }
 
 /// Runs `read` on another thread, because a disk may hang.

@@ -259,8 +259,8 @@ fn credential_files_must_be_small_utf8_or_utf16() {
     for (of_context, of_seed, words) in [
         (utf_16(&text, little), utf_16(&key, big), "nats://127.0.0.1:1: connection refused"),
         (utf_16(&text, big), b"\xe9t\xe9".to_vec(), "its encoding is neither UTF-8 nor UTF-16"),
-        (utf_16(&text, little)[2..].to_vec(), Vec::new(), "context.json is not valid JSON at line 1"),
-        (b"\xff\xfe\0\0{\0\0\0".to_vec(), Vec::new(), "context.json is not valid JSON at line 1"),
+        (utf_16(&text, little)[2..].to_vec(), Vec::new(), "hint: save the file as UTF-8"),
+        (b"\xff\xfe\0\0{\0\0\0".to_vec(), Vec::new(), "hint: save the file as UTF-8"),
         (
             text.clone().into(),
             vec![b' '; 5 << 20],

@@ -1,16 +1,15 @@
 //! Validates the flags of `metawatch forward`, and creates an HTTP client for each receiver.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::args::ForwardArgs;
 use super::format::BodyFormat;
 use super::receiver::{Header, HttpReceiver, tls_config};
-use crate::base::failure::{Failure, FailureKind, reason};
+use crate::base::failure::{Failure, FailureKind};
 use crate::forward::template::{BYTES_MAX, BodyTemplate};
-use crate::shell::nats::config::{Env, Secret, resolve_secret};
+use crate::shell::nats::config::{Env, Secret, resolve_secret, unreadable};
+use crate::shell::text_file::read_to_string;
 
 const PAGERDUTY: &str = "https://events.pagerduty.com";
 const ROUTING_KEY_LENGTH: usize = 32;
@@ -91,15 +90,11 @@ fn routing_key(given: &Secret, env: &Env) -> Result<Secret, Failure> {
 }
 
 fn template(path: &Path, is_json: bool) -> Result<Arc<BodyTemplate>, Failure> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
-    let template = match (read, str::from_utf8(&bytes)) {
-        (Err(error), _) => Err(format!("it cannot be read: {}", reason(&error))),
-        (Ok(length), _) if length > BYTES_MAX => {
-            Err(format!("it has more than {BYTES_MAX} bytes, which is the limit"))
-        }
-        (_, Err(error)) => Err(format!("byte {} is not UTF-8", error.valid_up_to() + 1)),
-        (_, Ok(source)) => BodyTemplate::new(source, is_json),
+    let source = read_to_string(path).map_err(|error| unreadable("--webhook-template", path, &error))?;
+    let template = if source.len() > BYTES_MAX {
+        Err(format!("it has more than {BYTES_MAX} bytes, which is the limit"))
+    } else {
+        BodyTemplate::new(&source, is_json)
     };
     template.map(Arc::new).map_err(|why| {
         let hint =

@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 
 use super::{feed, utf16};
-use crate::cli::{check, lines, peer_reply, row};
+use crate::cli::{check, healthy, lines, one_offline, peer_reply, row, timeline};
 use crate::support::path;
 
 const CHECK: &[&str] = &["check", "--format", "text", "--from", "-"];
@@ -77,7 +77,7 @@ fn killed_leader_is_warning_if_it_did_not_respond_either() {
     // The summary may show the full names although the meta group table has shortened ones.
     let (summary, table) = report.split_once("\n\n").unwrap();
     let with_suffix = summary.replace("│ s1", "│ s1.example").replace("│ s3", "│ s3.example") + "\n" + table;
-    let after_healthy_poll = lines(&crate::cli::healthy()) + &sample("leader-killed-replies.json");
+    let after_healthy_poll = lines(&healthy()) + &sample("leader-killed-replies.json");
     for input in [&report, &with_suffix, &sample("leader-killed-replies.json"), &after_healthy_poll] {
         check(CHECK, input, 1, &expected, &[]);
         check(&["view", "--from", "-"], input, 0, &["suspected"], &[]);
@@ -135,6 +135,46 @@ fn ignores_surrounding_text_and_encoding() {
             );
         }
     }
+}
+
+/// PowerShell's `>>` appends UTF-16 to any file, and other programs append UTF-8 to PowerShell's files.
+#[test]
+fn outage_appended_in_another_encoding_is_refused() {
+    let replies = (lines(&healthy()), lines(&one_offline("s3")));
+    let tables = (sample("healthy.txt"), sample("down.txt"));
+    for (healthy, outage) in [replies, tables, (sample("leader.json"), sample("offline.json"))] {
+        for mixed in [
+            [healthy.as_bytes(), &utf16(&outage)].concat(),
+            [healthy.as_bytes(), &utf16(&outage)[2..]].concat(),
+            [&utf16(&healthy), outage.as_bytes()].concat(),
+        ] {
+            let output = feed(CHECK, &mixed);
+            assert!(output.code == Some(3) && output.err.contains("save it as UTF-8"), "{output:?}");
+        }
+        assert_eq!(feed(CHECK, &utf16(&format!("{healthy}\n服务器正常\n"))).code, Some(0));
+    }
+}
+
+#[test]
+fn unreadable_input_blames_encoding_only_if_it_is_not_utf8() {
+    let table = sample("healthy.txt");
+    let code_page: Vec<u8> = table.chars().map(|it| u8::try_from(it).unwrap_or(0xb3)).collect();
+    let truncated = table[..table.rfind('╯').unwrap()].into();
+    for (input, is_blamed) in [(utf16(&table)[2..].to_vec(), true), (code_page, true), (truncated, false)] {
+        for arguments in [CHECK, &["replay", "-"]] {
+            let output = feed(arguments, &input);
+            assert!(output.code != Some(0) && output.err.contains("hint: "), "{output:?}");
+            assert_eq!(output.err.contains("save it as UTF-8"), is_blamed, "{output:?}");
+        }
+    }
+}
+
+/// A recording can begin with zeros after `logrotate` has truncated it.
+#[test]
+fn recording_may_contain_zeros() {
+    let (plain, rotated) = (timeline(), format!("\0\0\0\n{}", timeline()));
+    let [plain, rotated] = [plain, rotated].map(|text| feed(CHECK, text.as_bytes()));
+    assert!(plain.code != Some(3) && (plain.code, &plain.out) == (rotated.code, &rotated.out), "{rotated:?}");
 }
 
 #[test]

@@ -163,6 +163,24 @@ async fn errors_do_not_leak_secrets() {
 }
 
 #[tokio::test]
+async fn template_is_decoded_like_other_files() {
+    let (mock, url) = vendor(|body| body[0] == "é critical").await;
+    let (text, file) = ("\u{feff}[\"é {{ status }}\"]", tempfile::NamedTempFile::new().unwrap());
+    let flags = ["--webhook", &url, "--webhook-template", file.path().to_str().unwrap()];
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for content in [text.as_bytes(), &utf16] {
+        std::fs::write(&file, content).unwrap();
+        assert_eq!(run_forward_test(&flags, &[]).await, Ok(()));
+    }
+    mock.sent(2).await;
+    for content in [&b"[\"\xe9\"]"[..], b"[\0]\0"] {
+        std::fs::write(&file, content).unwrap();
+        let printed = run_forward_test(&flags, &[]).await.unwrap_err();
+        assert!(printed.contains("save the file as UTF-8"), "{printed}");
+    }
+}
+
+#[tokio::test]
 async fn custom_header_overrides_default() {
     let (mock, url) = vendor(|_| true).await;
     let names = ["host", "content-type", "user-agent", "idempotency-key"];

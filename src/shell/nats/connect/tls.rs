@@ -98,7 +98,7 @@ fn certificates(what: &str, path: &Path, content: Content) -> Result<Vec<Certifi
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     let fitting = parsed.ok().filter(|certificates| !certificates.is_empty());
     fitting.ok_or_else(|| {
-        let hint = "use a PEM file with a -----BEGIN CERTIFICATE----- block";
+        let hint = "use a PEM file, saved as UTF-8, with a -----BEGIN CERTIFICATE----- block";
         wrong(what, path, "contains no certificate", hint)
     })
 }
@@ -107,7 +107,8 @@ async fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Failure> {
     let what = "the client key";
     let pem = pem(what, path, read(path).await)?;
     PrivateKeyDer::from_pem_slice(&pem).map_err(|_| {
-        let hint = "use a PEM file with a -----BEGIN PRIVATE KEY----- block, without a passphrase";
+        let hint =
+            "use a PEM file, saved as UTF-8, with a -----BEGIN PRIVATE KEY----- block, without a passphrase";
         wrong(what, path, "contains no private key", hint)
     })
 }
