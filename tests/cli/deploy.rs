@@ -82,9 +82,13 @@ fn permissions_match_in_conf_helm_and_nsc() {
     let values = shipped("kubernetes/nats-values.yaml");
     assert_eq!(subjects(&values, "publish:\n", "subscribe:"), publish);
     assert_eq!(subjects(&values, "subscribe:\n", "allow_responses"), subscribe);
-    let nsc = shipped("../../docs/permissions.md");
-    assert_eq!(subjects(&nsc, "--allow-pub '", "'"), publish);
-    assert_eq!(subjects(&nsc, "--allow-sub '", "'"), subscribe);
+    let quick_start = shipped("../../docs/start.md");
+    assert_eq!(subjects(&quick_start, "publish: [", "]"), publish);
+    assert_eq!(subjects(&quick_start, "subscribe: [", "]"), subscribe);
+    for nsc in [shipped("../../docs/permissions.md"), quick_start] {
+        assert_eq!(subjects(&nsc, "--allow-pub '", "'"), publish);
+        assert_eq!(subjects(&nsc, "--allow-sub '", "'"), subscribe);
+    }
 }
 
 #[test]

@@ -88,14 +88,21 @@ async fn only_named_account_can_import_alerts() {
 
 #[tokio::test]
 async fn quick_start_works_with_credentials_file() {
-    follow_quick_start(&nsc_steps("docs/start.md"), false).await;
+    follow_quick_start(&nsc_steps("docs/start.md"), true).await;
+}
+
+const UNRESTRICTED_USER: &str = "nsc add user --account SYS --name metawatch
+    nsc generate creds --account SYS --name metawatch --output-file nats.creds\n";
+
+#[tokio::test]
+async fn doctor_warns_about_unrestricted_user() {
+    follow_quick_start(UNRESTRICTED_USER, false).await;
 }
 
 #[tokio::test]
-async fn quick_start_works_with_restricted_user() {
-    // docs/permissions.md tells readers who followed the quick start to edit their existing user.
+async fn existing_user_can_be_restricted() {
     let restrict = nsc_steps("docs/permissions.md").replace("nsc add user", "nsc edit user");
-    follow_quick_start(&(nsc_steps("docs/start.md") + &restrict), true).await;
+    follow_quick_start(&format!("{UNRESTRICTED_USER}{restrict}"), true).await;
 }
 
 async fn follow_quick_start(create_user: &str, is_restricted: bool) {
@@ -125,7 +132,6 @@ async fn follow_quick_start(create_user: &str, is_restricted: bool) {
                 (log.contains("forwarding to"), log.into())
             })
             .await;
-            // As the guide says, `doctor` warns about the user until it is restricted.
             let output = cluster.output(&step);
             let printed = String::from_utf8_lossy(&output.stdout);
             let is_unsafe_version = tested_version_deletes_messages();

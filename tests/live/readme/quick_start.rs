@@ -19,7 +19,7 @@ pub(super) const GUIDE: &str = "docs/start.md";
 /// Adds the guide's `metawatch` user to the system account, and reloads the servers.
 async fn add_user(cluster: &mut Cluster) {
     let page = fs::read_to_string(root().join(GUIDE)).unwrap();
-    let user = page.lines().find(|line| line.contains("{ user: metawatch")).unwrap();
+    let user = regex::Regex::new(r"(?s)\{ user: metawatch.*?\} \}").unwrap().find(&page).unwrap().as_str();
     for name in cluster.names() {
         let file = cluster.dir().join(&name).join("server.conf");
         let before = fs::read_to_string(&file).unwrap();
@@ -39,7 +39,8 @@ async fn add_user(cluster: &mut Cluster) {
 fn context(command: &str, cluster: &Cluster) -> Value {
     let value = |flag: &str| command.split(' ').skip_while(|word| *word != flag).nth(1).unwrap();
     let url = format!("{},{}", cluster.url("s1"), cluster.url("s2"));
-    json!({ "url": url, "user": value("--user"), "password": value("--password") })
+    json!({ "url": url, "user": value("--user"), "password": value("--password"),
+        "inbox_prefix": value("--inbox-prefix") })
 }
 
 async fn wait_for_critical(pager: &Mock, words: &str) -> Value {
@@ -65,8 +66,9 @@ async fn quick_start_delivers_crash_notification() {
     let (pager, dir) = (Mock::default(), tempfile::tempdir().unwrap());
     let (hook, port) = (pager.listen_on("127.0.0.1:0").await, free_port().unwrap().to_string());
     // Skip the steps that use a credentials file, which the `nsc` tests cover.
-    let mut steps =
-        commands(GUIDE).into_iter().filter(|step| !step.contains("--creds") && !step.starts_with("nsc "));
+    let mut steps = commands(GUIDE)
+        .into_iter()
+        .filter(|step| ["--creds", "nsc ", "--allow-"].iter().all(|it| !step.contains(it)));
     // Skip the guide's command to reload the servers, because `add_user` has reloaded them. The command must
     // match the one in docs/permissions.md, whose steps the `recipes` tests cover.
     let reload = steps.next().unwrap();
@@ -83,13 +85,10 @@ async fn quick_start_delivers_crash_notification() {
             watch.expect_status(Status::Ok).await;
         } else {
             let output = command.output().await.unwrap();
-            // As the guide says, `doctor` warns about the user, which isn't restricted yet.
+            let warns_of_version = step.starts_with("metawatch doctor") && tested_version_deletes_messages();
+            assert_eq!(output.status.code(), Some(i32::from(warns_of_version)), "$ {step}\n{output:?}");
             let printed = String::from_utf8_lossy(&output.stdout);
-            let is_doctor = step.starts_with("metawatch doctor");
-            assert_eq!(output.status.code(), Some(i32::from(is_doctor)), "$ {step}\n{output:?}");
-            let count = if tested_version_deletes_messages() { "\n2 warnings\n" } else { "\n1 warning\n" };
-            let has_only_that_warning = printed.contains("may remove servers") && printed.contains(count);
-            assert_eq!(has_only_that_warning, is_doctor, "$ {step}\n{printed}");
+            assert_eq!(printed.contains("\n1 warning\n"), warns_of_version, "$ {step}\n{printed}");
         }
     }
     wait_for_critical(&pager, "TEST").await;
