@@ -26,6 +26,7 @@ use tokio_io_timeout::TimeoutWriter;
 
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::stamp::Stamp;
+use crate::present::status::access;
 use crate::present::status::vitals::Vitals;
 use crate::present::status_document::StatusDocument;
 use crate::shell::clock::Clock;
@@ -74,7 +75,7 @@ impl HttpServer {
     pub(crate) fn start(options: HttpOptions) -> Result<Self, Failure> {
         let HttpOptions { listen, hosts } = options;
         let failed = |error: std::io::Error| cannot_listen(listen, &error);
-        let listener = TcpListener::bind(listen).map_err(failed)?;
+        let listener = TcpListener::bind(&*access::bind_addresses(listen)).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         let (snapshots, receiver) = watch::channel(Arc::new(StatusSnapshot::default()));

@@ -64,8 +64,8 @@ spec:
             - { name: METAWATCH_STATE, value: /state/metawatch.json }
             # After a server announces its shutdown, its alert remains a warning for this long.
             - { name: METAWATCH_PLANNED_GRACE, value: 5m }
-            # Serves metrics and probes to other pods, but the status page only to `kubectl port-forward`.
-            - { name: METAWATCH_LISTEN, value: "0.0.0.0:7778" }
+            # Serves metrics and probes over IPv4 and IPv6, but the status page only to `kubectl port-forward`.
+            - { name: METAWATCH_LISTEN, value: "[::]:7778" }
           ports:
             - { name: metawatch, containerPort: 7778 }
           # Succeeds as long as the process is working, even if no server is reachable.

@@ -26,8 +26,8 @@ metawatch:
     METAWATCH_STATE: /state/metawatch.json
     # After a server announces its shutdown, its alert remains a warning for this long.
     METAWATCH_PLANNED_GRACE: 5m
-    # Serves metrics and probes to other pods, but the status page only to `kubectl port-forward`.
-    METAWATCH_LISTEN: 0.0.0.0:7778
+    # Serves metrics and probes over IPv4 and IPv6, but the status page only to `kubectl port-forward`.
+    METAWATCH_LISTEN: "[::]:7778"
   permissions:
     publish:
       - $SYS.REQ.SERVER.PING.JSZ

@@ -21,6 +21,13 @@ pub(crate) fn listen_address(text: &str) -> Result<SocketAddr, String> {
     })
 }
 
+/// Returns the addresses to try for `--listen`, in order. On Linux, `[::]` accepts IPv4 too, but a kernel that was
+/// booted with `ipv6.disable=1` cannot create its socket.
+pub(crate) fn bind_addresses(listen: SocketAddr) -> Vec<SocketAddr> {
+    let ipv4 = (listen.ip() == Ipv6Addr::UNSPECIFIED).then(|| (Ipv4Addr::UNSPECIFIED, listen.port()).into());
+    [listen].into_iter().chain(ipv4).collect()
+}
+
 /// Parses a value of `--listen-host`.
 ///
 /// # Errors
@@ -80,6 +87,14 @@ fn is_digits(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_ipv6_wildcard_falls_back_to_ipv4() {
+        for expected in [&["[::]:7778", "0.0.0.0:7778"][..], &["[::1]:7778"], &["0.0.0.0:7778"]] {
+            let addresses = bind_addresses(listen_address(expected[0]).unwrap());
+            assert_eq!(addresses.iter().map(ToString::to_string).collect::<Vec<_>>(), expected);
+        }
+    }
 
     #[test]
     fn bare_port_listens_on_localhost() {

@@ -51,7 +51,7 @@ pub(crate) struct RunArgs {
     #[arg(long, env = "METAWATCH_RECORD", value_name = "FILE", hide_short_help = true)]
     record: Option<PathBuf>,
     /// Serve a status page, /metrics, /healthz and /readyz on this port of localhost. To serve the metrics and
-    /// probes to other hosts, add an address, such as 0.0.0.0:7778
+    /// probes to other hosts, add an address, such as 0.0.0.0:7778, or [::]:7778 for both IPv4 and IPv6
     #[arg(long, env = "METAWATCH_LISTEN", value_name = "[ADDRESS:]PORT")]
     #[arg(help_heading = "Status page", value_parser = access::listen_address)]
     listen: Option<SocketAddr>,
