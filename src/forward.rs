@@ -105,7 +105,6 @@ pub(crate) use saved::SavedForward;
 use silence::SilenceDetector;
 pub(crate) use silence_cause::ConnectionStatus;
 use systems::evidence::AlertSubject;
-use systems::state::SystemState;
 use systems::{SystemId, Systems};
 
 /// The largest number of open alerts that are tracked.
@@ -312,7 +311,8 @@ impl Forward {
     pub(crate) fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
         self.deaf = false;
         let saved = |it: &Systems| {
-            (it.incidents.expected(), it.get(&heartbeat.system).map(SystemState::had_meta_group))
+            let system = it.get(&heartbeat.system).map(|it| (it.had_meta_group(), it.removed.clone()));
+            (it.incidents.expected(), system)
         };
         let before = saved(&self.systems);
         let lines = if blind::handle_if_blind(heartbeat, &mut self.systems, now) {

@@ -27,7 +27,7 @@ pub(crate) use meta_log::restart_warning;
 pub(crate) use meta_log::{may_all_be_disabled, note_without_a_group};
 pub(crate) use peer::{PeerCase, for_peer};
 pub(crate) use probable_cause::{AdviceContext, for_finding};
-pub(crate) use removal::{keep_away, note_on_unlisted_minority, note_without_a_leader};
+pub(crate) use removal::{for_all_down, keep_away, note_on_unlisted_minority, note_without_a_leader};
 pub(crate) use responders::Responders;
 
 impl Advice {

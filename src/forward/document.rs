@@ -74,6 +74,9 @@ pub(super) struct OwnAlert {
     pub(super) system: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub(super) credentials_rejected: Option<Rejection>,
+    /// The servers that must not be started with their old stores.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) removed: Vec<String>,
 }
 
 impl Default for OwnAlert {
@@ -87,6 +90,7 @@ impl Default for OwnAlert {
             since: String::new(),
             system: None,
             credentials_rejected: None,
+            removed: Vec::new(),
         }
     }
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::document::{Content, Document, EventFields, Impact, IncidentChange, OwnAlert, QuorumResolution};
 use crate::base::code;
 use crate::base::name::{printable, shortened};
-use crate::base::rejection::Rejection;
+use crate::decide::advice::for_all_down;
 use crate::decide::asset_text::describe_asset_counts;
 use crate::message::{Advice, AssetImpact, Severity, State};
 use crate::present::runbook::RunbookUrl;
@@ -15,7 +15,7 @@ use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
 
 /// The name of the alert that fires when the heartbeats stop.
 pub(super) const QUIET: &str = "MetawatchQuiet";
-pub(super) const QUIET_ADVICE: &str = "check that the NATS servers and the watchers are running, and that the \
+const QUIET_ADVICE: &str = "check that the NATS servers and the watchers are running, and that the \
     forwarder can reach NATS. Also look for stalled storage on the servers, and for rejected credentials in the \
     watchers' logs. If most servers have disabled JetStream, read `metawatch explain meta-log` before you restart any";
 
@@ -29,6 +29,11 @@ const SENTENCE_MAX: usize = 1_024;
 const SECTION_MAX: usize = 3_000;
 /// The maximum number of entries in `because` and in `advice`.
 const SENTENCES_MAX: usize = 8;
+
+/// Returns the steps for `MetawatchQuiet`. `removed` are the servers that were removed from their meta group.
+pub(super) fn quiet_advice(removed: &[String]) -> Vec<String> {
+    vec![QUIET_ADVICE.to_owned(), for_all_down(&removed.iter().cloned().collect())]
+}
 
 /// The fields that all kinds of notification have in common, which are also the variables of a webhook
 /// template. Each text is printable, and empty if unknown.
@@ -101,11 +106,15 @@ impl Message {
             },
             Content::Quiet(alert) => {
                 let message = own(alert);
-                let advice = alert.credentials_rejected.map_or(QUIET_ADVICE, Rejection::advice);
+                let advice = match alert.credentials_rejected {
+                    _ if !message.is_open() => Vec::new(),
+                    Some(rejection) => vec![rejection.advice().to_owned()],
+                    None => quiet_advice(&alert.removed),
+                };
                 Self {
                     incident: format!("quiet.{}", message.system),
                     check: QUIET.to_owned(),
-                    advice: message.is_open().then(|| advice.to_owned()).into_iter().collect(),
+                    advice,
                     ..message
                 }
             }

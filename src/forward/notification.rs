@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::document::{Content, Document, IncidentChange, OwnAlert, QuorumResolution};
 use super::identity::{AlertIdentity, NAME_MAX};
-use super::message::{Message, QUIET, QUIET_ADVICE, advice_text};
+use super::message::{Message, QUIET, advice_text, quiet_advice};
 use super::silence_cause::SilenceCause;
 use crate::base::code;
 use crate::base::name::{printable, shortened};
@@ -78,6 +78,8 @@ pub(super) struct HeartbeatGap {
     pub(super) name: String,
     /// The timestamp of the last heartbeat before the gap, in milliseconds since 1970.
     pub(super) after_ms: i64,
+    /// The removed servers in that heartbeat.
+    pub(super) removed: Vec<String>,
 }
 
 impl Notification {
@@ -316,11 +318,12 @@ impl Notification {
         since: Stamp,
         now: Stamp,
     ) -> Self {
-        let HeartbeatGap { system, name, after_ms } = gap;
+        let HeartbeatGap { system, name, after_ms, removed } = gap;
         let summary =
             SummaryParts { system: &name, headline, brief_headlines, ..SummaryParts::default() }.line();
         let incident = format!("quiet.{}", system.as_deref().unwrap_or_default());
         let id = format!("{incident}.{}.{after_ms}", state.as_str());
+        let advice = quiet_advice(&removed).join("\n");
         let document = Document::new(Content::Quiet(OwnAlert {
             id: id.clone(),
             timestamp: now.to_string(),
@@ -328,12 +331,13 @@ impl Notification {
             summary,
             since: since.to_string(),
             system: system.clone(),
+            removed,
             ..OwnAlert::default()
         }));
         let identity = AlertIdentity::new(QUIET, Severity::Critical, "", None, system.as_deref());
         let mut notification =
             Self::new(id, incident, state, identity, "no heartbeats from metawatch", document, now);
-        notification.annotations.insert("description".into(), QUIET_ADVICE.to_owned());
+        notification.annotations.insert("description".into(), advice);
         Self { since, system, ..notification }
     }
 }

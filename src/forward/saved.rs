@@ -47,6 +47,9 @@ pub(crate) struct SavedForward {
     last_beats: Vec<(Option<String>, i64)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     names: Vec<(Option<String>, String)>,
+    /// The removed servers of each system that has any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    removed: Vec<(Option<String>, Vec<String>)>,
     #[serde(default)]
     known_until: BTreeMap<String, i64>,
     /// The earliest deadline of the pages that were being held, in nanoseconds since 1970.
@@ -105,6 +108,7 @@ impl SavedForward {
             expected: systems.incidents.expected(),
             last_beats: systems.list(|it| it.last_heartbeat_ms),
             names: systems.list(|it| it.name.clone()),
+            removed: systems.list(|it| (!it.removed.is_empty()).then(|| it.removed.clone())),
             quiet: systems.list(|it| Some(it.silence?.since.wall_ns())),
             ..Self::default()
         }
@@ -145,6 +149,9 @@ impl SavedForward {
         }
         for (id, name) in self.names {
             systems.entry(&id).name = Some(name);
+        }
+        for (id, removed) in self.removed {
+            systems.entry(&id).removed = removed;
         }
         // If the file doesn't list which systems were sending heartbeats, expect heartbeats from those that
         // have open alerts.

@@ -12,10 +12,11 @@ use super::silence_cause::{ConnectionStatus, SilenceCause};
 use super::systems::Systems;
 use super::systems::state::{Blindness, Silence, SystemState};
 use crate::base::log::Line;
+use crate::base::name::Name;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::{Stamp, parse_wall_ns};
-use crate::message::Heartbeat;
 use crate::message::incidents::{Incidents, Learned, Quiet};
+use crate::message::{Heartbeat, LIST_MAX};
 
 /// How long a new cause must last before the summary of an open `MetawatchQuiet` alert changes. After we
 /// reconnect, the watchers may need this long to elect an active watcher, and shouldn't be reported as
@@ -86,6 +87,8 @@ impl SilenceDetector {
         }
         let system = systems.entry(&heartbeat.system);
         (system.is_unmonitored, system.blindness) = (false, None);
+        let removed = heartbeat.removed.iter().take(LIST_MAX);
+        system.removed = removed.map(|name| Name::new(name).to_string()).collect();
         if system.last_heartbeat_ms.is_none() {
             system.first_heartbeat_at = Some(now);
         }

@@ -107,7 +107,8 @@ impl Systems {
     pub(super) fn heartbeat_gap(&self, system: SystemId, now: Stamp) -> HeartbeatGap {
         let after_ms =
             self.get(&system).and_then(|it| it.last_heartbeat_ms).unwrap_or(now.wall_ns() / 1_000_000);
-        HeartbeatGap { name: self.name_of(&system), after_ms, system }
+        let removed = self.get(&system).map(|it| it.removed.clone()).unwrap_or_default();
+        HeartbeatGap { name: self.name_of(&system), after_ms, removed, system }
     }
 
     /// Stops waiting for heartbeats that will never arrive, because the system was renamed or has expired, or

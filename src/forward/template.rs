@@ -170,7 +170,7 @@ fn describe_error(error: &Error) -> String {
 fn samples() -> [(&'static str, Document); 6] {
     let now = Stamp::new(0, 0);
     let quiet = Notification::of_quiet(
-        HeartbeatGap { system: None, name: String::new(), after_ms: 0 },
+        HeartbeatGap { system: None, name: String::new(), after_ms: 0, removed: Vec::new() },
         super::silence_cause::SilenceCause::NoHeartbeats(super::ConnectionStatus::Up),
         "",
         now,

@@ -69,11 +69,15 @@ pub struct Heartbeat {
     /// Up to four remarks about the poll, such as contradictions between the servers' replies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// The names of up to 16 servers that were removed from their meta group and have not rejoined; absent if the
+    /// watcher knows of none. They must not be started with their old stores.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "if_known")]
+    pub removed: Vec<String>,
     /// How many entries were omitted, as in `{"active":3}`; absent if none were. To fit the server's
-    /// `max_payload`, the watcher shortens `notes`, then `epoch.missing` (the key `missing`) and `groups`,
-    /// then removes the summaries from `active` (the key `summaries`), and finally shortens `active`. Each
-    /// list loses its last entries first. `announcements` counts the system events, such as shutdowns, from
-    /// unknown servers that exceeded the poll's limit.
+    /// `max_payload`, the watcher shortens `notes`, then `epoch.missing` (the key `missing`), `removed` and
+    /// `groups`, then removes the summaries from `active` (the key `summaries`), and finally shortens
+    /// `active`. Each list loses its last entries first. `announcements` counts the system events, such as
+    /// shutdowns, from unknown servers that exceeded the poll's limit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left_out: BTreeMap<String, u64>,
     /// The ID of the system, which is the name set with `--system`, or else an ID that the watchers

@@ -17,9 +17,8 @@ pub(crate) const SCRIPT: &str = include_str!("page/page.js");
 pub(crate) const STYLE: &str = include_str!("page/page.css");
 const PAGE: &str = include_str!("page/page.html");
 
-/// A runbook hint for browsers that have JavaScript disabled.
-const ALL_DOWN: &str = "<p>If no server is responding, read \
-    <a href=\"procedures.md?topic=all-down\"><code>metawatch explain all-down</code></a>.</p>";
+/// A link for browsers that have JavaScript disabled.
+const ALL_DOWN: &str = "<a href=\"procedures.md?topic=all-down\">Open the procedure</a>";
 
 /// The dimensions of the plain-text view that the status page shows when JavaScript is disabled.
 const SIZE: Size = Size { columns: 100, rows: 120 };
@@ -38,10 +37,18 @@ pub(super) fn text(status: Option<&Arc<SystemStatus>>, rejection: Option<Rejecti
 }
 
 /// Renders the status page with its embedded JSON document and its plain-text fallback.
-pub(super) fn render_html(document: &str, text: &str, rejection: Option<Rejection>, version: &str) -> String {
+pub(super) fn render_html(
+    document: &str,
+    text: &str,
+    rejection: Option<Rejection>,
+    outage_advice: &str,
+    version: &str,
+) -> String {
+    let all_down = format!("<p>If no server is responding: {}. {ALL_DOWN}.</p>", escape_html(outage_advice));
     let parts = [
         ("rejection", rejection.map_or("", Rejection::as_str).to_owned()),
-        ("advice", if rejection.is_none() { ALL_DOWN } else { "" }.to_owned()),
+        ("advice", if rejection.is_none() { all_down } else { String::new() }),
+        ("outage", escape_for_script(&serde_json::json!(outage_advice).to_string())),
         ("style", STYLE.to_owned()),
         ("text", escape_html(text)),
         ("version", escape_html(version)),
@@ -115,7 +122,7 @@ mod tests {
 
     #[test]
     fn initial_page_is_self_contained() {
-        let page = render_html("null", &text(None, None, 0), None, "1.0");
+        let page = render_html("null", &text(None, None, 0), None, "", "1.0");
         assert!(page.contains(r#"<script type="application/json" id="status">null</script>"#));
         assert!(page.contains("waiting for the first poll"));
         let placeholders = ["{{style}}", "{{text}}", "{{status}}", "{{words}}", "{{script}}", "{{version}}"];

@@ -83,6 +83,10 @@ pub(crate) struct SystemStatus {
     /// Present only while the servers reject the watcher's credentials. Absent in `view --watch`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) credentials_rejected: Option<Rejection>,
+    /// What to do if no server responds. It names the removed servers, which must stay down. Absent in
+    /// `view --watch`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) outage_advice: Option<String>,
 }
 
 /// An entry in the status page's list of watchers, built from that watcher's latest election message.

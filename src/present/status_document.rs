@@ -24,6 +24,8 @@ pub(crate) struct StatusDocument {
     /// Set while the servers reject the watcher's credentials. The status page needs this even before the first
     /// poll, when there is no status.
     pub(crate) rejection: Option<Rejection>,
+    /// What to do if no server responds. A watcher that starts during such an outage has no status.
+    pub(crate) outage_advice: String,
     /// A copy of the active watcher's status. A reserve watcher doesn't poll, so it serves this copy. The
     /// copy is never used for metrics.
     pub(crate) relayed: Option<Arc<RelayedStatus>>,
@@ -38,6 +40,12 @@ pub(crate) struct StatusDocument {
 pub(crate) struct RelayedStatus {
     document: Map<String, Value>,
     text: String,
+}
+
+impl RelayedStatus {
+    pub(crate) fn outage_advice(&self) -> Option<&str> {
+        self.document.get("outage_advice")?.as_str()
+    }
 }
 
 /// Returns the peers that have a critical META_001 alert. The latest poll's findings are ignored, so that a
@@ -85,7 +93,8 @@ impl StatusDocument {
     }
 
     pub(crate) fn page(&self, now_ns: i64) -> String {
-        page::render_html(&self.document(), &self.text(now_ns), self.rejection, env!("CARGO_PKG_VERSION"))
+        let (document, text) = (self.document(), self.text(now_ns));
+        page::render_html(&document, &text, self.rejection, &self.outage_advice, env!("CARGO_PKG_VERSION"))
     }
 
     /// Returns this watcher's status in the form that is sent to reserve watchers, or `None` if it has no

@@ -105,6 +105,7 @@ pub(crate) async fn watch(
     let config = &config.watching_every(interval).with_state_file(state_path.as_deref());
     let alerts = alerts.map(|alerts| alerts.with_state_file(state_path.as_deref()));
     let (aux_state_files, aux_states) = AuxStateFiles::open(state.as_ref());
+    page.restore(&aux_states);
     let (saved, saves) = mpsc::channel(REPORTS_MAX);
     let writer = state.map(|state| writer_of(state, saved)).transpose()?;
     let connection = first_connection(config, shutdown.as_mut(), &mut service_manager, &page, clock).await?;

@@ -61,6 +61,9 @@ pub(crate) fn for_finding(finding: &Finding, context: AdviceContext<'_>) -> Vec<
         // Starting a removed server can look like the quickest way back to a quorum.
         let place = steps.len().min(1);
         steps.splice(place..place, keep_away(&RemovedNames::not_replaced(context.group)));
+    } else if finding.check == code::META_101 {
+        // Whoever starts a whole site again is likely to start every host in it.
+        steps.splice(..0, keep_away(&RemovedNames::of(&context.group.removed)));
     }
     // Steps about a partition may have been inserted above the warning.
     let needs_warning = steps.iter().any(Advice::is_restart_warning)

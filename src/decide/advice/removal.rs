@@ -17,15 +17,32 @@ impl Advice {
 
 /// Returns the warning about servers that are known to be removed, if there are any.
 pub(crate) fn keep_away(removed: &RemovedNames) -> Option<Advice> {
-    let rule = removed.choose(
-        "Do not start or reconnect it with its old store, or it deletes the only copy of its R1 streams. To bring it",
-        "Do not start or reconnect them with their old stores, or they delete the only copy of their R1 streams. To \
-         bring one",
-    );
-    (!removed.is_empty()).then(|| Advice {
-        action: format!("{} from the meta group. {rule} back, follow these steps", removed.were_removed()),
+    let which = removed.choose("it", "one");
+    Some(Advice {
+        action: format!("{}. To bring {which} back, follow these steps", warning(removed)?),
         command: Some(COMMAND.to_owned()),
     })
+}
+
+fn warning(removed: &RemovedNames) -> Option<String> {
+    let rule = removed.choose(
+        "Do not start or reconnect it with its old store, or it deletes the only copy of its R1 streams",
+        "Do not start or reconnect them with their old stores, or they delete the only copy of their R1 streams",
+    );
+    // After a rename, the store of the removed name is in use.
+    let exception = "That does not apply to a server that is now a peer under another name";
+    (!removed.is_empty())
+        .then(|| format!("{} from the meta group. {rule}. {exception}", removed.were_removed()))
+}
+
+/// Returns the advice for when no server responds. It names the exception even if we know of no removal, because we
+/// may have missed one.
+pub(crate) fn for_all_down(removed: &RemovedNames) -> String {
+    let warning = warning(removed).map(|warning| format!("{warning}. ")).unwrap_or_default();
+    format!(
+        "{warning}If the servers are down, start them with their original names and store directories, except any that \
+         was removed from the meta group. See `metawatch explain all-down`"
+    )
 }
 
 /// Returns the advice for a fault of a server that is known to be removed. The usual repair would bring it back.

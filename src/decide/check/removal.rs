@@ -9,7 +9,7 @@ use crate::base::name::join_some;
 use crate::base::rules::CHANGE_SHOWN;
 use crate::base::stamp::Stamp;
 use crate::message::CauseKind;
-use crate::observe::view::{GroupView, RemovedPeer};
+use crate::observe::view::{ClusterView, GroupView, RemovedPeer};
 
 /// A fault that is found this soon after a group's first response may be older than the watcher.
 const FOUND_AT_START: Duration = Duration::from_secs(60);
@@ -18,9 +18,20 @@ const FOUND_AT_START: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RemovedNames(BTreeSet<String>);
 
+impl FromIterator<String> for RemovedNames {
+    fn from_iter<I: IntoIterator<Item = String>>(names: I) -> Self {
+        Self(names.into_iter().collect())
+    }
+}
+
 impl RemovedNames {
     pub(crate) fn of<'a>(peers: impl IntoIterator<Item = &'a RemovedPeer>) -> Self {
         Self(peers.into_iter().map(RemovedPeer::label).collect())
+    }
+
+    /// Returns the removed servers of all groups.
+    pub(crate) fn in_view(view: &ClusterView) -> Self {
+        Self::of(view.groups.iter().flat_map(|group| &group.removed))
     }
 
     pub(crate) fn one(name: String) -> Self {

@@ -12,6 +12,8 @@ use crate::forward::silence_cause::SilenceCause;
 pub(in crate::forward) struct SystemState {
     /// The system's display name; `None` until a heartbeat has shown a meta group.
     pub(in crate::forward) name: Option<String>,
+    /// The removed servers in the last heartbeat, which `MetawatchQuiet` warns against starting.
+    pub(in crate::forward) removed: Vec<String>,
     /// The timestamp of the last heartbeat, in milliseconds since 1970. It is part of the idempotency key of
     /// `MetawatchQuiet`, so that all forwarders use the same key and a webhook pages only once.
     pub(in crate::forward) last_heartbeat_ms: Option<i64>,

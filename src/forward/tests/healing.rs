@@ -484,6 +484,38 @@ fn start_after_finished_hold_gets_a_whole_hold() {
     assert_eq!(harness.alerts()[0].0, started + 10);
 }
 
+/// Returns what Alertmanager and a chat are told when the heartbeats stop, after those with these `removed` lists.
+fn advice_for_missing_heartbeats(lists: &[&[&str]], restarts: bool) -> [String; 2] {
+    let mut harness = watching();
+    for removed in lists {
+        let mut beat = json!(heartbeat_with_groups(&[3], &[]));
+        beat["removed"] = json!(removed);
+        let revision = harness.forward.revision();
+        harness.pass(2, Some(&serde_json::from_value(beat).unwrap()));
+        assert!(harness.forward.revision() > revision, "the state file must be written");
+    }
+    if restarts {
+        harness.reboot(1);
+    }
+    harness.posts.clear();
+    harness.pass(20, None);
+    let body = |receiver| &harness.posts.iter().find(|(_, post)| post.receiver == receiver).unwrap().1.body;
+    [body(3).to_string(), Message::of(body(1)).for_slack()]
+}
+
+#[test]
+fn missing_heartbeat_alert_names_removed_server() {
+    let named = "s3 was removed from the meta group. Do not start or reconnect it with its old store";
+    for restarts in [false, true] {
+        for body in advice_for_missing_heartbeats(&[&["s3"]], restarts) {
+            assert!(body.contains(named), "{body}");
+        }
+        for body in advice_for_missing_heartbeats(&[&["s3"], &[]], restarts) {
+            assert!(!body.contains("s3") && body.contains("except any that was removed"), "{body}");
+        }
+    }
+}
+
 #[test]
 fn healthy_leaf_alone_does_not_resolve_missing_heartbeat_alert() {
     let mut harness = with_audiences();

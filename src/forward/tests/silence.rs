@@ -364,7 +364,7 @@ fn page_about_rejected_credentials_keeps_the_hosts_first_label() {
     for (rejection, system) in
         Rejection::ALL.into_iter().flat_map(|it| [(it, "prod"), (it, "production-europe-west")])
     {
-        let gap = HeartbeatGap { system: None, name: system.into(), after_ms: 0 };
+        let gap = HeartbeatGap { system: None, name: system.into(), after_ms: 0, removed: Vec::new() };
         let (cause, now) =
             (SilenceCause::NoHeartbeats(ConnectionStatus::Rejected(rejection)), Stamp::new(0, 0));
         let page = Notification::of_quiet(gap, cause, "nats-prod-euw1-02.internal.example.com", now, now);

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::ages::HistoryTimes;
-use super::{GroupView, Removed, RemovedPeer};
+use super::{GroupView, Removed, RemovedPeer, label};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, millis};
 
@@ -71,6 +71,10 @@ impl Removals {
 }
 
 impl SavedRemovals {
+    pub(super) fn labels(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|peer| label(peer.name.as_ref(), peer.id))
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

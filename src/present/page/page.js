@@ -20,6 +20,8 @@
   let status = null, offset = 0, heard = 0, opened = new Set(), drawn = {}, waiting = false, link = 'connecting';
   // The headline and the advice while the credentials are rejected. Without a status, a separate event announces that.
   let rejected = null, announced = byId('rejection').textContent;
+  // What to do if no server responds, from the last status that had it.
+  let outageAdvice = JSON.parse(byId('outage').textContent);
   const now = () => Date.now() + offset;
   const tones = { OK: 'ok', WARNING: 'warning', CRITICAL: 'critical', UNKNOWN: 'unknown' };
   const tone = word => tones[word] || 'unknown';
@@ -133,8 +135,8 @@
       : lost && status ? 'metawatch has stopped sending updates, so this status is out of date.' : '';
     // No incident carries this advice, because nothing can be judged while no server answers.
     const hearsNobody = link !== 'lost' && (!status || lost || status.epoch.heard === 0);
-    const advice = hearsNobody && el('p', {}, prose(rejected ? `What to do: ${rejected[1]}.` : 'If this continues, all servers may be down or unreachable. '
-      + 'If they are down, start them with their original names and store directories. See `metawatch explain all-down`.'));
+    const advice = hearsNobody && el('p', {}, prose(rejected ? `What to do: ${rejected[1]}.`
+      : `If this continues, all servers may be down or unreachable. ${outageAdvice}.`));
     const [headline, ...rest] = status ? status.summary.split('; ') : [rejected ? rejected[0] : 'Waiting for the first poll'];
     return [
       el('span', { class: `word ${lost ? 'unknown' : tone(word)}` }, word),
@@ -183,6 +185,8 @@
   const incidents = () => {
     const [worst, ...rest] = status.incidents;
     if (!worst) return [];
+    // The title is about the outage then, so each card needs its own.
+    if (status.epoch.heard === 0) return [el('h2', {}, 'Open incidents'), status.incidents.map(otherIncident)];
     // The table of the peers shows those that a lost quorum lacks.
     const isPart = one => worst.check === 'META_006' && worst.state === 'firing' && one.check === 'META_001'
       && one.group === worst.group && !one.evidence?.answers;
@@ -401,7 +405,7 @@
     byId('head').replaceChildren(...[].concat(head()).filter(Boolean));
     if (status) {
       const parts = {
-        incidents: [incidents, [status.incidents, status.counts]], groups: [groups, [status.groups, status.counts, rejected]],
+        incidents: [incidents, [status.incidents, status.counts, status.epoch.heard === 0]], groups: [groups, [status.groups, status.counts, rejected]],
         assets: [assets, status.assets], watchers: [watchers, status.watchers],
         history: [history, [status.history?.incidents, chosen, Math.floor(now() / 5000)]],
         recent: [recent, [status.recent, status.incidents.length]], notes: [notes, [status.notes, status.groups, status.epoch.missing, status.epoch.expected - status.epoch.heard]], watcher: [watcher, [status.watcher, status.epoch]],
@@ -445,6 +449,7 @@
     rejected = forPeople.rejections[next ? next.credentials_rejected : announced];
     announced = '';
     if (next === null) return soon();
+    outageAdvice = next.outage_advice ?? outageAdvice;
     shortNames = shortNamesOf(status.groups);
     const keys = new Set(status.groups.flatMap(one => one.peers.map(peer => `peer ${one.group} ${peer.id}`)).concat(status.incidents.flatMap(one => [`steps ${one.incident}`, `reasons ${one.incident}`])));
     opened = new Set([...opened].filter(key => keys.has(key) || !/^(peer|steps|reasons) /.test(key)));

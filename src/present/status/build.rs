@@ -13,6 +13,7 @@ use crate::decide::check::{self, Verdict};
 use crate::decide::impact::carries_impact;
 use crate::decide::open_alert::OpenAlert;
 use crate::message::{ActiveAlert, EventEpoch, Monitor};
+use crate::observe::epoch::Ended;
 use crate::observe::view::PeerView;
 use crate::pipeline::Step;
 use crate::present::assessment::{
@@ -75,10 +76,7 @@ impl SystemStatus {
     /// Rewrites the status to say that the servers reject our credentials. Otherwise, they would appear
     /// unresponsive although they were never polled. Open incidents are kept.
     pub(crate) fn show_rejection(&mut self, rejection: Rejection) {
-        self.summary = rejection.headline("metawatch");
-        if let Some(worst) = self.incidents.first() {
-            self.summary += &format!("; still open: {}", worst.summary);
-        }
+        self.summary = with_still_open(rejection.headline("metawatch"), &self.incidents);
         self.epoch.missing.clear();
         for group in &mut self.groups {
             group.leaderless = group.leaderless.take().map(|_| NOT_POLLED.to_owned());
@@ -145,6 +143,7 @@ impl SystemStatus {
             history: None,
             watchers: None,
             credentials_rejected: None,
+            outage_advice: None,
         }
     }
 }
@@ -152,6 +151,11 @@ impl SystemStatus {
 /// Returns the status summary. If the worst incident is firing, the summary of its notification is used.
 /// Otherwise, the summary combines the worst incident (if any), the impact and the peer counts.
 fn summary(assessment: &Assessment<'_>, incidents: &[IncidentStatus], counts: Counts) -> String {
+    // No alert can fire while no server responds, so the open ones are all older than this outage.
+    let epoch = &assessment.step.view.epoch;
+    if epoch.heard == 0 && ![Ended::Denied, Ended::NoResponders].contains(&epoch.ended) {
+        return with_still_open("no server is responding".to_owned(), incidents);
+    }
     if let Some(page) = assessment.incidents.first().and_then(|worst| assessment.page_summary(worst)) {
         return with_more_incidents(page, incidents, counts);
     }
@@ -172,6 +176,14 @@ fn summary(assessment: &Assessment<'_>, incidents: &[IncidentStatus], counts: Co
     });
     parts.push(format!("{} of {} servers responded", view.epoch.heard, view.epoch.expected));
     parts.join("; ")
+}
+
+/// Appends the worst incident to the reason why metawatch cannot see the servers.
+fn with_still_open(reason: String, incidents: &[IncidentStatus]) -> String {
+    match incidents.first() {
+        Some(worst) => format!("{reason}; still open: {}", worst.summary),
+        None => reason,
+    }
 }
 
 /// Appends the number of other incidents to the summary of the worst one.

@@ -125,3 +125,40 @@ fn minority_side_checks_for_a_removal_before_repairing_the_network() {
     let steps = repairs(&[(15, "s2 crashed; s1 says s2 lost 20s"), (30, "s1 crashed; nobody leads")]);
     assert!(steps.iter().all(|step| !step.contains(condition)), "{steps:#?}");
 }
+
+#[test]
+fn heartbeat_lists_removed_server_until_it_rejoins() {
+    let mut system = system(&[CRASHED, REMOVED, (700, "s3 crashed")]);
+    let listed =
+        |system: &System| serde_json::json!(system.watcher.assessment().step.heartbeat)["removed"].take();
+    assert_eq!(listed(&system), serde_json::json!(["s3"]));
+    system.replace_watcher(false);
+    system.play(&[(5, "s3 crashed")]);
+    assert_eq!(listed(&system), serde_json::json!(["s3"]));
+    system.play(&[(5, "all well")]);
+    assert!(listed(&system).is_null());
+}
+
+#[test]
+fn outage_of_all_servers_is_the_headline() {
+    let mut system = system(&[CRASHED, REMOVED]);
+    assert!(system.watcher.title().contains(WARNING) && !system.watcher.title().contains("no server"));
+    system.play(&[(5, "s1 crashed; s2 crashed; s4 crashed")]);
+    let title = system.watcher.title();
+    assert!(title.starts_with("no server is responding; still open: s3 was removed"), "{title}");
+}
+
+#[test]
+fn unreachable_site_names_an_earlier_removal() {
+    let warns = |lines: &[(u32, &str)]| {
+        let mut system = System::with_headers(
+            &["group s1 s2 s3 s4 leader s1 version 2.15 domain edge", "group h1 h2 h3 leader h1 domain hub"],
+            lines,
+        );
+        system.play(&[(60, "s1 silent; s2 silent; s4 silent; s3 silent")]);
+        let advice = &last(&system, "META_101").advice;
+        advice.iter().any(|step| leads_to_rejoin(step) && step.action.starts_with("s3 was removed"))
+    };
+    assert!(warns(&[CRASHED, REMOVED]));
+    assert!(!warns(&[]));
+}

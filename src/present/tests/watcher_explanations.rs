@@ -103,8 +103,12 @@ impl System {
     }
 
     pub(super) fn with_header(header: &str, lines: &[(u32, &str)]) -> Self {
+        Self::with_headers(&[header], lines)
+    }
+
+    pub(super) fn with_headers(headers: &[&str], lines: &[(u32, &str)]) -> Self {
         let mut script = Script::default();
-        assert!(script.header(header));
+        assert!(headers.iter().all(|header| script.header(header)));
         let mut system = Self { script, watcher: Observer::new(), now: Stamp::new(0, BEGIN_NS) };
         system.play(&[(3, "all well")]);
         system.play(lines);

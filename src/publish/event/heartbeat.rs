@@ -10,6 +10,7 @@ use crate::base::code;
 use crate::base::name::{Name, thousands};
 use crate::base::stamp::millis;
 use crate::decide::alert::{Alert, AlertTable, Identity};
+use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::{self, Finding, Verdict};
 use crate::message::{ActiveAlert, Heartbeat, LIST_MAX, Monitor, NOTES_MAX, Severity, State, Status};
 use crate::observe::view::{ClusterView, GroupView};
@@ -87,6 +88,7 @@ impl Heartbeat {
             incidents: table.active().count() as u64,
             active: worst_first(table).into_iter().take(LIST_MAX).map(ActiveAlert::of).collect(),
             notes: view.remarks().take(NOTES_MAX).cloned().collect(),
+            removed: RemovedNames::in_view(view).names().take(LIST_MAX).cloned().collect(),
             left_out: left_out(view, table),
             system: None,
             system_aliases: Vec::new(),

@@ -89,9 +89,9 @@ pub(crate) fn fit_heartbeat(heartbeat: &mut Heartbeat, headers: usize, limit: us
 /// Removes the least important list entry or alert summary from the heartbeat. Returns the key under which
 /// `left_out` counts the removal.
 fn drop_heartbeat_entry(heartbeat: &mut Heartbeat) -> Option<&'static str> {
-    let Heartbeat { active, notes, groups, epoch, .. } = heartbeat;
-    let mut lists: [(&str, &mut dyn TruncatableField); 3] =
-        [("notes", notes), ("missing", &mut epoch.missing), ("groups", groups)];
+    let Heartbeat { active, notes, removed, groups, epoch, .. } = heartbeat;
+    let mut lists: [(&str, &mut dyn TruncatableField); 4] =
+        [("notes", notes), ("missing", &mut epoch.missing), ("removed", removed), ("groups", groups)];
     // Drop the incidents last, because a subscriber that missed an event depends on this list.
     (lists.iter_mut().find_map(|(name, list)| list.drop_last().then_some(*name)))
         .or_else(|| active.iter_mut().rev().find_map(|alert| alert.summary.take()).map(|_| "summaries"))

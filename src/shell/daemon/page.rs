@@ -13,6 +13,9 @@ use tokio::task::JoinSet;
 use crate::base::failure::Failure;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
+use crate::decide::advice::for_all_down;
+use crate::decide::check::removal::RemovedNames;
+use crate::observe::view::SavedRuns;
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
 use crate::present::status::Limits;
@@ -23,7 +26,7 @@ use crate::shell::nats::admin::is_admin;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::peer_channel::Roster;
-use crate::watcher::daemon::Daemon;
+use crate::watcher::daemon::{AuxState, AuxStateContents, Daemon};
 use crate::watcher::election::Role;
 
 /// The main loop runs at least this often, so that health checks can detect a hang. While this watcher isn't
@@ -53,18 +56,32 @@ pub(super) struct StatusPage {
     /// The task that checks whether this watcher's NATS user may run the admin commands that the status page
     /// suggests.
     is_admin: JoinSet<bool>,
+    /// What to do if no server responds. It is kept from the last status that showed a meta group.
+    outage_advice: String,
 }
 
 impl StatusPage {
     pub(super) fn start(options: Option<HttpOptions>) -> Result<Self, Failure> {
-        Ok(Self { server: options.map(HttpServer::start).transpose()?, ..Self::default() })
+        let mut page = Self { server: options.map(HttpServer::start).transpose()?, ..Self::default() };
+        page.restore(&AuxStateContents::new());
+        Ok(page)
+    }
+
+    /// Names the servers that were known to be removed before this start, because an outage may keep us from ever
+    /// connecting.
+    pub(super) fn restore(&mut self, saved: &AuxStateContents) {
+        let runs = saved.get(&AuxState::Runs).and_then(Option::as_ref);
+        let runs = runs.and_then(|runs| serde_json::from_str::<SavedRuns>(runs.get()).ok());
+        self.outage_advice = for_all_down(&runs.iter().flat_map(SavedRuns::removed).collect());
+        self.show_connecting(None);
     }
 
     /// Updates the status page before the first connection, showing whether the servers have rejected our
     /// credentials.
     pub(super) fn show_connecting(&self, rejection: Option<Rejection>) {
         if let Some(server) = &self.server {
-            server.serve(StatusDocument { rejection, ..StatusDocument::default() });
+            let outage_advice = self.outage_advice.clone();
+            server.serve(StatusDocument { rejection, outage_advice, ..StatusDocument::default() });
         }
     }
 
@@ -97,6 +114,9 @@ impl StatusPage {
             server.beat(daemon.vitals(now));
         }
         if let Some(Ok(Some(relayed))) = self.relay_request.try_join_next() {
+            if let Some(advice) = relayed.outage_advice() {
+                advice.clone_into(&mut self.outage_advice);
+            }
             (self.relayed, has_changed) = (Some((now, Arc::new(relayed))), true);
         }
         if !has_changed && self.shown.is_some_and(|shown| now.since(shown) < LOOP_WAIT_MAX) {
@@ -107,7 +127,10 @@ impl StatusPage {
         {
             config.is_admin = is_admin;
         }
-        let own = || own(daemon, roster, self.connection.as_ref(), now);
+        if let Some(step) = daemon.current(now).filter(|step| !step.view.groups.is_empty()) {
+            self.outage_advice = for_all_down(&RemovedNames::in_view(&step.view));
+        }
+        let own = || own(daemon, roster, self.connection.as_ref(), &self.outage_advice, now);
         roster.serve_status(|| (daemon.role() == Role::Active).then(own)?.to_relay(now.wall_ns()));
         let Some(server) = self.server.as_ref().filter(|_| has_changed || !daemon.answers_requests(now))
         else {
@@ -140,9 +163,11 @@ fn own(
     daemon: &Daemon,
     roster: &Roster,
     connection: Option<&(ConnectConfig, FailoverHandle)>,
+    outage_advice: &str,
     now: Stamp,
 ) -> StatusDocument {
-    let document = StatusDocument { rejection: daemon.rejection, ..StatusDocument::default() };
+    let (rejection, outage_advice) = (daemon.rejection, outage_advice.to_owned());
+    let document = StatusDocument { rejection, outage_advice, ..StatusDocument::default() };
     let Some(result) = daemon.current(now) else { return document };
     let assets = AssetOverview::of(result);
     let assessment = Assessment::new(result, daemon.pipeline().alert_table()).with_assets(&assets);
@@ -161,5 +186,6 @@ fn own(
     status.assets = Some(assets);
     status.watchers = Some(roster.watchers());
     status.credentials_rejected = daemon.rejection;
+    status.outage_advice = Some(document.outage_advice.clone());
     StatusDocument { status: Some(status), ..document }
 }

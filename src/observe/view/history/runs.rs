@@ -82,6 +82,11 @@ impl SavedRuns {
         Self { confirmed_ns: Some(now.wall_ns()), ..self }
     }
 
+    /// Returns the names of the servers that were removed from any group.
+    pub(crate) fn removed(&self) -> impl Iterator<Item = String> {
+        self.groups.values().flat_map(|group| group.removed.labels())
+    }
+
     pub(crate) fn has_same_groups(&self, other: &Self) -> bool {
         self.groups.keys().eq(other.groups.keys())
     }
