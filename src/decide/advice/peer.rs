@@ -6,6 +6,10 @@ use super::{instruct, list, raft, run, shell_quoted, single_quoted, step_down};
 use crate::base::name::printable;
 use crate::message::{Advice, CauseKind, Diagnosis, DiagnosisKind};
 
+/// The condition for starting a peer. A server that was renamed leaves its other name behind as an offline peer, and
+/// would delete its replicas if it started under that name.
+const UNLESS_RENAMED: &str = "unless it now runs under another name";
+
 /// The facts about a peer that determine the advice.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerCase<'a> {
@@ -50,7 +54,7 @@ impl PeerCase<'_> {
     fn start_otherwise(&self) -> Advice {
         match self.name {
             Some(name) => instruct(format!(
-                "if not, start {} again, and check its log to see why it went down",
+                "if not, start {} again, {UNLESS_RENAMED}, and check its log to see why it went down",
                 printable(name)
             )),
             None => self.start(),
@@ -88,11 +92,13 @@ impl PeerCase<'_> {
     fn start(&self) -> Advice {
         match self.name {
             Some(name) => instruct(format!(
-                "start {} again. If its store directory is gone, first read `metawatch explain lost-store`",
+                "start {} again, {UNLESS_RENAMED}. If its store directory is gone, first read `metawatch explain \
+                 lost-store`",
                 printable(name)
             )),
             None => instruct(format!(
-                "start the missing server under its old name, from which the peer ID {} is derived",
+                "start the missing server under its old name, from which the peer ID {} is derived, \
+                 {UNLESS_RENAMED}",
                 printable(self.id)
             )),
         }
@@ -161,7 +167,7 @@ pub(crate) fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
                 "if {shown} was stopped on purpose, wait for its restart before you stop another server"
             )),
             instruct(format!(
-                "if not, start {shown} again, and check the system journal to see who stopped it"
+                "if not, start {shown} again, {UNLESS_RENAMED}, and check the system journal to see who stopped it"
             )),
             list(),
         ],
@@ -179,7 +185,7 @@ pub(crate) fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
             case.start_host(),
             instruct(format!(
                 "if the host is up, check there whether {shown} is running. If not, read its log and start it \
-                 again"
+                 again, {UNLESS_RENAMED}"
             )),
             instruct(format!(
                 "if it is running, wait while its log shows `Starting restore`. Otherwise, check the \

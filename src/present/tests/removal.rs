@@ -162,3 +162,17 @@ fn unreachable_site_names_an_earlier_removal() {
     assert!(warns(&[CRASHED, REMOVED]));
     assert!(!warns(&[]));
 }
+
+/// The new name stays in the group as an offline peer, and its store is in use under the old name.
+#[test]
+fn advice_after_undone_rename_leaves_the_server_running() {
+    let mut system = system(&[CRASHED]);
+    let start = &last(&system, "META_001").advice[0].action;
+    assert!(start.starts_with("start s3 again, unless it now runs under another name"), "{start}");
+    system.play(&[REMOVED]);
+    let warning = &last(&system, "META_007").advice[0].action;
+    assert!(
+        warning.contains("does not apply to a server that is now a peer under another name"),
+        "{warning}"
+    );
+}
