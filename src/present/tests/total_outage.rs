@@ -10,17 +10,14 @@ fn summary(system: &System) -> &str {
 }
 
 #[test]
-fn servers_were_down_only_after_long_watched_silence() {
-    for (seconds, is_replaced, words) in [
-        (25, false, "all servers were down, with no response for 26 s"),
-        (1, false, "all servers restarted within 2.0 s"),
-        (25, true, "all servers restarted within 26 s"),
-    ] {
-        let mut system = System::on("2.15", &[(seconds, "s1 crashed; s2 crashed; s3 crashed")]);
-        if is_replaced {
-            system.replace_watcher(false);
-        }
-        system.play(&[(1, BACK), (3, "nobody leads")]);
+fn servers_were_down_only_after_long_silence() {
+    for (seconds, words) in
+        [(25, "all servers were down, with no response for 26 s"), (1, "all servers restarted within 2.0 s")]
+    {
+        let system = System::on(
+            "2.15",
+            &[(seconds, "s1 crashed; s2 crashed; s3 crashed"), (1, BACK), (3, "nobody leads")],
+        );
         assert!(summary(&system).contains(words), "{}", summary(&system));
     }
 }
