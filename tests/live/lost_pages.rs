@@ -190,14 +190,15 @@ async fn new_forwarder_does_not_announce_a_dead_server_as_back() {
     let alertmanager = Mock::default();
     let url = format!("http://{}", alertmanager.listen().await);
     let _forwarder = Forwarder::start(&cluster, &["--alertmanager", &url, "--state", "none"]);
-    let resolution = eventually(async || {
+    // The warning about the removal is held for 10 s, so any resolution would have arrived before it.
+    let names = eventually(async || {
         let alerts =
             alertmanager.sent(0).await.into_iter().flat_map(|(_, body)| body.as_array().unwrap().clone());
-        let alert = alerts.into_iter().find(|alert| alert["labels"]["alertname"] == "META_001");
-        (alert.is_some(), json!(alert))
+        let names: Vec<_> = alerts.map(|alert| alert["labels"]["alertname"].clone()).collect();
+        (names.contains(&json!("META_007")), json!(names))
     });
-    let summary = resolution.await["annotations"]["summary"].to_string();
-    assert!(summary.contains(&format!("{lost} was removed")), "{summary}");
+    let names = names.await.to_string();
+    assert!(!names.contains("META_001"), "{names}");
 }
 
 #[tokio::test]
