@@ -111,7 +111,7 @@ async fn advice_to_start_all_servers_names_the_removed_one() {
     cluster.peer_remove(&lost).await.unwrap();
     watch.expect_heartbeat("the removal", |beat| beat.removed == [lost.as_str()]).await;
     let warning = format!("{lost} was removed from the meta group. Do not start or reconnect it");
-    let header_warns = format!("document.querySelector('header').textContent.includes('{warning}')");
+    let header_warns = format!("document.querySelector('header')?.textContent.includes('{warning}')");
     browser.helper.send(json!(["open", format!("http://{address}/")])).await;
     browser.wait("document.title.startsWith('WARNING')").await;
     assert_eq!(browser.helper.send(json!(["tell", header_warns])).await, false);
@@ -119,7 +119,7 @@ async fn advice_to_start_all_servers_names_the_removed_one() {
     for name in cluster.names().iter().filter(|name| **name != lost) {
         cluster.kill(name).unwrap();
     }
-    browser.wait("document.querySelector('h1').textContent === 'no server is responding'").await;
+    browser.wait("document.querySelector('h1')?.textContent === 'no server is responding'").await;
     browser.wait(&header_warns).await;
     browser.picture("all-down").await;
     until("MetawatchQuiet has the warning", async || {
