@@ -195,6 +195,7 @@ impl InventoryKeeper {
         for key in groups {
             self.changed |= self.inventories.remove(key).is_some();
             self.inherited_losses.remove(key);
+            self.displaced.remove(key);
         }
     }
 
