@@ -113,7 +113,8 @@ fn without_routes(group: &GroupView, peer: &PeerView) -> Option<Question> {
     // If the peer's cluster is unknown, only open routes to it are reported, so an empty list means that it
     // has none.
     let is_reported = !routes.is_empty() || peer.cluster.is_empty();
-    let is_lost = is_reported && routes.values().all(|route| *route == Route::Lost);
+    let is_lost = (is_reported && routes.values().all(|route| *route == Route::Lost))
+        || peer.symptoms.routes_only_attempted;
     // The peer's current server ID is unknown, so the subject contains its peer ID instead. No server
     // subscribes to that subject, so only the direct connection can produce a reply.
     let is_asked =

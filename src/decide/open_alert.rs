@@ -65,6 +65,9 @@ pub(crate) struct AlertExplanation {
     /// The IDs of the peers that are responsible for a group-level alert.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) peers: Vec<String>,
+    /// For META_104: the IDs of the two peers at the ends of each missing route.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) missing_routes: Vec<[String; 2]>,
     /// Whether offline peers may only be cut off, and still serve clients in their own cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_impact_local: bool,
@@ -126,7 +129,9 @@ pub(crate) fn forbidding<'a>(
     // SERVER_008 never blocks a stop: it reports a restart that has already finished, and a rolling restart
     // raises it for every server.
     let counts = |alert: &&OpenAlert| {
-        (alert.is_critical() || alert.reports_deleted_orphans())
+        (alert.is_critical()
+            || alert.reports_deleted_orphans()
+            || !alert.explanation.missing_routes.is_empty())
             && alert.group == group.key.as_str()
             && alert.check != code::SERVER_008
     };
@@ -139,8 +144,13 @@ pub(crate) fn forbidding<'a>(
             && group.peer(*id).is_some_and(|peer| peer.member && peer.answer == Answer::Member)
     };
     let forbids = |alert: &&OpenAlert| {
-        let peers = alert.peers();
+        let (peers, missing_routes) = (alert.peers(), &alert.explanation.missing_routes);
         match &alert.peer {
+            // Two remaining servers must reach each other. Restarting either end may be the route's repair.
+            None if !missing_routes.is_empty() => {
+                let remains = |end: &String| PeerId::parse(end).as_ref().is_some_and(is_counted_on);
+                missing_routes.iter().any(|ends| ends.iter().all(remains))
+            }
             // Servers that cannot write must be restarted one at a time, so META_107 doesn't block a stop
             // that repairs one of them. This also applies to a server that has since gone offline, and so
             // appears in its own alert but no longer in META_107.

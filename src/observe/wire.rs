@@ -15,6 +15,7 @@ mod fields;
 pub(crate) mod health;
 mod json;
 mod lenient;
+mod route;
 mod shapes;
 mod statsz;
 pub(crate) mod version;
@@ -24,6 +25,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 pub(crate) use advisory::{Advisory, AdvisoryKind, ELECTIONS, SUBJECTS as ADVISORIES, decode_advisory};
+pub(crate) use route::{RouteTo, Traffic};
 pub(crate) use statsz::Statsz;
 pub(crate) use version::{Version, decides_alone, version};
 pub(crate) use version::{

@@ -41,6 +41,8 @@ pub(crate) struct Server {
     /// How many messages this server has received over its route to each server, if a script sets them one by
     /// one.
     pub(crate) received: BTreeMap<String, u64>,
+    /// Replaces the list of this server's route connections, in the notation of [`connections`].
+    pub(crate) connections: Option<String>,
     /// The servers to which this server has no route.
     pub(crate) without_route_to: BTreeSet<String>,
     /// The clusters to which this server has no gateway connection.
@@ -208,8 +210,10 @@ impl Group {
             !isolated && peer.cluster == server.cluster && peer.name != server.name
         });
         // Each pooled connection has its own row, so every name occurs twice.
-        let routes: Vec<Value> =
-            peers.flat_map(|peer| [route(server, peer, epoch), route(server, peer, epoch)]).collect();
+        let routes: Vec<Value> = match &server.connections {
+            Some(list) => connections(list, epoch),
+            None => peers.flat_map(|peer| [route(server, peer, epoch), route(server, peer, epoch)]).collect(),
+        };
         let mut statsz = json!({"active_servers": self.servers.len()});
         if !routes.is_empty() {
             statsz["routes"] = json!(routes);
@@ -240,6 +244,22 @@ fn route(reporter: &Server, peer: &Server, epoch: u64) -> Value {
         route["received"] = json!({"msgs": messages, "bytes": 5_000});
     }
     route
+}
+
+/// Returns the `STATSZ` rows for a list such as `s2#1,2=70 s3#3+`: two connections to s2, with the IDs 1 and 2, of
+/// which only the second has received any messages, and one to s3, which receives a message in every epoch.
+pub(crate) fn connections(list: &str, epoch: u64) -> Vec<Value> {
+    let number = |text: &str| text.parse::<u64>().expect("a number");
+    let row = |name: &str, connection: &str| {
+        let (id, messages) = match (connection.split_once('='), connection.strip_suffix('+')) {
+            (Some((id, messages)), _) => (id, number(messages)),
+            (None, Some(id)) => (id, 100 + epoch),
+            (None, None) => (connection, 0),
+        };
+        json!({"rid": number(id), "name": name, "received": {"msgs": messages}})
+    };
+    let peers = list.split_whitespace().map(|word| word.split_once('#').expect("a name and IDs"));
+    peers.flat_map(|(name, ids)| ids.split(',').map(move |connection| row(name, connection))).collect()
 }
 
 fn row(peer: &str, listing: PeerRow) -> Value {
@@ -329,6 +349,7 @@ pub(crate) fn server(name: &str, cluster: &str, domain: &str, minor: u32) -> Ser
         isolated: false,
         heard_by: None,
         received: BTreeMap::new(),
+        connections: None,
         without_route_to: BTreeSet::new(),
         without_gateway_to: BTreeSet::new(),
         follows: None,

@@ -35,8 +35,8 @@ pub(crate) fn describe_event(event: &Event) -> String {
     if let Some(cause) = event.cause.as_ref().filter(|_| event.peer.is_some()) {
         words.push_str(&format!(" ({})", cause.kind));
     }
-    // Only show the severity for checks that measure a value, because it can vary with that value.
-    if event.measure.is_some() && event.severity == Severity::Critical {
+    // Only show the severity for checks in which it varies with a measured value or a duration.
+    if (event.measure.is_some() || event.check == "META_104") && event.severity == Severity::Critical {
         words.push_str(" critical");
     }
     if event.flaps > 0 {

@@ -24,9 +24,14 @@ pub(super) fn keep_announced(results: &mut [Finding], group: &GroupView, context
         let is_certain = result.problem.probable_cause == Some(ProbableCause::CannotWrite);
         let Some(kind) = result.cause().filter(|_| !is_certain) else { continue };
         let known = (context.announced)(result).filter(|known| *known != kind);
-        let peer = result.peer.and_then(|id| group.peer(id)).filter(|peer| {
-            (is_guess(kind) && knows_less(peer, kind, context.now)) || is_starting(group, peer, kind, context)
-        });
+        // Each attempt at a route that is rejected would otherwise look like the server's return.
+        let has_no_routes = result.problem.probable_cause == Some(ProbableCause::WithoutRoutes);
+        let is_rejected = |peer: &PeerView| has_no_routes && peer.symptoms.routes_only_attempted;
+        let peer =
+            result.peer.and_then(|id| group.peer(id)).filter(|peer| !is_rejected(peer)).filter(|peer| {
+                (is_guess(kind) && knows_less(peer, kind, context.now))
+                    || is_starting(group, peer, kind, context)
+            });
         let (Some(known), Some(peer)) = (known, peer) else { continue };
         let mut because = vec!["this cause was reported earlier in the incident".to_owned()];
         because.extend(result.problem.cause.take().into_iter().flat_map(|cause| cause.because));

@@ -16,7 +16,7 @@ use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::EpochData;
 use crate::observe::view::{Answer, GroupView, PeerView};
-use crate::observe::wire::Statsz;
+use crate::observe::wire::{Statsz, Traffic};
 
 /// The evidence about connections between servers. Each `Name` is a server ID.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub(crate) struct RouteEvidence {
     /// Maps a (server, peer) pair to a time. The server is known to have received a message from the peer
     /// since then.
     received: BTreeMap<(Name, PeerId), Stamp>,
-    /// The routes that were listed in two `STATSZ` replies, so that their message counters could be compared.
+    /// The routes whose message counters could be compared in two `STATSZ` replies.
     compared: BTreeSet<(Name, PeerId)>,
     /// For each server that a poll was sent through: the servers that responded, and when the poll was sent.
     polls: BTreeMap<Name, (BTreeSet<Name>, Stamp)>,
@@ -72,18 +72,22 @@ impl RouteEvidence {
     pub(super) fn add_epoch(&mut self, epoch: &EpochData) {
         for report in &epoch.statsz {
             let run = &report.server.id;
-            let Some((before, asked)) = self.reports.insert(run.clone(), (report.clone(), epoch.opened))
-            else {
-                continue;
-            };
-            for route in &report.routes {
-                let then = before.route_to(route.peer).and_then(|route| route.received);
-                let Some((then, now)) = then.zip(route.received) else { continue };
-                self.compared.insert((run.clone(), route.peer));
-                if now > then {
-                    self.received.insert((run.clone(), route.peer), asked);
+            let mut report = report.clone();
+            if let Some((mut before, asked)) = self.reports.remove(run) {
+                for route in report.routes.iter_mut().filter(|route| route.has_counts()) {
+                    let Some(known) = before.routes.iter_mut().find(|it| it.peer == route.peer) else {
+                        continue;
+                    };
+                    let key = (run.clone(), route.peer);
+                    match known.advance(route) {
+                        Traffic::Received(_) => self.received.extend([(key, asked)]),
+                        Traffic::Idle => self.compared.extend([key]),
+                        Traffic::Reconnected => {}
+                    }
+                    std::mem::swap(route, known);
                 }
             }
+            self.reports.insert(run.clone(), (report, epoch.opened));
         }
     }
 
@@ -143,3 +147,6 @@ impl RouteEvidence {
         report(to).and(report(server)).is_some_and(|report| !report.has_gateway_to(&to.cluster))
     }
 }
+
+#[cfg(test)]
+mod tests;

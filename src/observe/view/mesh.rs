@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::{Answer, GroupView, PeerView, Streak};
 use crate::base::name::PeerId;
+use crate::base::rules::STANDING_EPOCHS_MIN;
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::EpochData;
 use crate::observe::wire::Statsz;
@@ -29,6 +30,8 @@ pub(crate) struct RouteMesh {
     pub(crate) gateways: Gateways,
     /// Whether we saw a missing route come back.
     recovered: bool,
+    /// The last epoch that showed that no route is missing.
+    routes_complete_at: Option<Stamp>,
     /// The last epoch that showed that no route or gateway is missing.
     complete_at: Option<Stamp>,
     /// The only responding peer, if it has no route or gateway. The flag is set if its `active_servers` is 1.
@@ -39,8 +42,31 @@ pub(crate) struct RouteMesh {
 enum MissingRoute {
     /// Recently lost. The route may still reconnect, or one of the two servers may be dead.
     New(Streak),
-    /// Confirmed missing since this time. Cleared when the route returns or either server leaves the group.
-    Lasting(Stamp),
+    /// Confirmed missing. Cleared when the route returns or either server leaves the group.
+    Lasting(Outage),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Outage {
+    since: Stamp,
+    /// The epochs that have shown the route to be missing since either server was last down.
+    while_running: Option<Streak>,
+    /// For how many consecutive epochs a server at either end has shown no sign of life.
+    down_epochs: u32,
+}
+
+impl Outage {
+    /// Records another epoch. `is_shown` is whether it has any evidence about the route.
+    fn again(mut self, ends: [&PeerView; 2], is_shown: bool, epoch: &EpochData) -> Self {
+        self.down_epochs = if ends.into_iter().all(runs) { 0 } else { self.down_epochs.saturating_add(1) };
+        // One lost reply must not restart the timer, or a lossy network could put off the page forever.
+        if self.down_epochs >= STANDING_EPOCHS_MIN {
+            self.while_running = None;
+        } else if self.down_epochs == 0 && is_shown {
+            self.while_running = Some(Streak::again(self.while_running, epoch));
+        }
+        self
+    }
 }
 
 impl RouteMesh {
@@ -48,7 +74,18 @@ impl RouteMesh {
     pub(crate) fn missing(&self) -> impl Iterator<Item = ([PeerId; 2], Stamp)> {
         self.missing.iter().filter_map(|(ends, route)| match route {
             MissingRoute::New(_) => None,
-            MissingRoute::Lasting(since) => Some((*ends, *since)),
+            MissingRoute::Lasting(outage) => Some((*ends, outage.since)),
+        })
+    }
+
+    /// Returns the ends of each route that this epoch shows to be missing, and that has been for at least this long
+    /// while both servers ran.
+    pub(crate) fn missing_for(&self, least: Duration, now: Stamp) -> impl Iterator<Item = [PeerId; 2]> {
+        self.missing.iter().filter_map(move |(ends, route)| match route {
+            MissingRoute::New(_) => None,
+            MissingRoute::Lasting(Outage { while_running, .. }) => while_running
+                .filter(|streak| streak.until == now && streak.duration() >= least)
+                .map(|_| *ends),
         })
     }
 
@@ -60,6 +97,10 @@ impl RouteMesh {
 
     pub(crate) fn is_missing(&self, one: PeerId, other: PeerId) -> bool {
         self.missing.contains_key(&[one.min(other), one.max(other)])
+    }
+
+    pub(crate) fn has_all_routes(&self, now: Stamp) -> bool {
+        self.routes_complete_at == Some(now)
     }
 
     pub(crate) fn is_complete(&self, now: Stamp) -> bool {
@@ -75,7 +116,13 @@ impl RouteMesh {
     }
 
     pub(super) fn after_gap(&mut self) {
-        self.missing.retain(|_, route| matches!(route, MissingRoute::Lasting(_)));
+        self.missing.retain(|_, route| match route {
+            MissingRoute::New(_) => false,
+            MissingRoute::Lasting(outage) => {
+                outage.while_running = None;
+                true
+            }
+        });
         self.gateways.after_gap();
     }
 
@@ -97,12 +144,14 @@ impl RouteMesh {
         self.stalls.retain(|id| group.peer(id).is_some_and(|peer| peer.member));
         for (receiver, report) in members.iter().filter_map(|peer| Some((*peer, reports.get(&peer.id)?))) {
             for sender in &members {
-                let messages = report.route_to(sender.id).and_then(|route| route.received);
-                self.stalls.record([receiver, sender], messages, epoch);
+                self.stalls.record([receiver, sender], report.route_to(sender.id), epoch);
             }
         }
         let holds = |from: &PeerView, to: &PeerView| {
-            Some(reports.get(&from.id)?.route_to(to.id).is_some() && !self.stalls.is_stalled(from.id, to.id))
+            let Some(route) = reports.get(&from.id)?.route_to(to.id) else { return Some(false) };
+            let is_stalled = self.stalls.is_stalled(from.id, to.id);
+            // A route that may still be rejected is evidence of nothing.
+            (is_stalled || !route.is_only_attempted()).then_some(!is_stalled)
         };
         // A server without any route is down or isolated, which doesn't count as a missing route.
         let has_routes = |end: &PeerView| {
@@ -123,7 +172,12 @@ impl RouteMesh {
                         self.recovered = true;
                         continue;
                     }
-                    (Some(route @ MissingRoute::Lasting(_)), _) | (Some(route), None) => {
+                    (Some(MissingRoute::Lasting(outage)), _) => {
+                        let outage = outage.again([one, other], held.is_some(), epoch);
+                        self.missing.insert(ends, MissingRoute::Lasting(outage));
+                        continue;
+                    }
+                    (Some(route), None) => {
                         self.missing.insert(ends, *route);
                         continue;
                     }
@@ -136,20 +190,25 @@ impl RouteMesh {
                     (None, _) => Streak::again(None, epoch),
                 };
                 let lasts = epoch.opened.since(streak.since) >= MISSING_MIN && runs(one) && runs(other);
+                let outage = Outage {
+                    since: streak.since,
+                    while_running: Some(Streak::again(None, epoch)),
+                    down_epochs: 0,
+                };
                 self.missing.insert(
                     ends,
-                    if lasts { MissingRoute::Lasting(streak.since) } else { MissingRoute::New(streak) },
+                    if lasts { MissingRoute::Lasting(outage) } else { MissingRoute::New(streak) },
                 );
             }
         }
         self.gateways.update(&members, reports, epoch);
-        let all_report = reports.len() == members.len() && self.gateways.is_complete();
+        let all_report = reports.len() == members.len() && self.stalls.have_all_delivered();
         let has_recovered = (self.recovered || self.gateways.has_recovered()) && reports.len() > 1;
-        if self.missing.is_empty()
-            && !self.gateways.has_missing_connections()
-            && (all_report || has_recovered)
-        {
-            self.complete_at = Some(epoch.closed);
+        if self.missing.is_empty() && (all_report || has_recovered) {
+            self.routes_complete_at = Some(epoch.closed);
+            if !self.gateways.has_missing_connections() && (self.gateways.is_complete() || has_recovered) {
+                self.complete_at = Some(epoch.closed);
+            }
         }
     }
 }

@@ -182,13 +182,17 @@ impl PeerEvidence<'_> {
         let reported = |by: &Statsz, held: bool, complete: bool| {
             (held || complete).then(|| (by.server.name.clone(), if held { Route::Held } else { Route::Lost }))
         };
-        let mut routes = Vec::new();
+        let (mut routes, mut is_attempt) = (Vec::new(), None);
         for by in self.reply_index.statsz(&group.domain, cluster).iter().filter(|by| by.server.peer != id) {
-            if let Some(received) = by.route_to(id).and_then(|route| route.received) {
-                trackers.routes.on_count(&by.server, received, epoch);
+            if let Some(route) = by.route_to(id) {
+                is_attempt = Some(route.is_only_attempted() && is_attempt != Some(false));
+                if route.has_counts() {
+                    trackers.routes.on_route(&by.server, route, epoch);
+                }
             }
             routes.extend(reported(by, by.route_to(id).is_some(), by.unreadable_routes == 0));
         }
+        shown.routes_only_attempted = is_attempt == Some(true);
         shown.more_routes = routes.len().saturating_sub(REPORTERS_MAX);
         let mut listed = &mut shown.routes;
         // A missing gateway is evidence only if the cluster is known to have had gateways.
@@ -212,7 +216,9 @@ impl PeerEvidence<'_> {
                     routes.iter().any(has_survived),
                 );
             }
-            Some(_) => trackers.routes.on_held(shown.answers_statsz, &trackers.silence),
+            Some(_) => {
+                trackers.routes.on_held(shown.answers_statsz, shown.routes_only_attempted, &trackers.silence)
+            }
             None => {}
         }
         // If two processes responded under one server name, prefer the one that has a connection to the peer.

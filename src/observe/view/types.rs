@@ -420,6 +420,8 @@ pub(crate) struct Symptoms {
     /// For each server in the peer's cluster, whether it has a route to the peer. Empty unless this epoch
     /// requested the routes. If there are too many servers, those with a route are kept first.
     pub(crate) routes: BTreeMap<Name, Route>,
+    /// Whether servers list routes to the peer, but none of them has delivered a message, as with a wrong password.
+    pub(crate) routes_only_attempted: bool,
     /// How many entries were left out of `routes`. They still count as evidence.
     pub(crate) more_routes: usize,
     /// For each server in another cluster, whether it has a gateway connection to the peer's cluster. Filled

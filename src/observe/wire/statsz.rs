@@ -2,17 +2,13 @@
 //! evidence are read.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
 use super::fields::{Fields, Flaws};
+use super::route::{self, ListedConnection, RouteTo};
 use super::shapes::{Bounded, Object};
 use crate::base::name::{Name, PeerId};
-
-/// The default size of a route's connection pool, which is shared by all accounts without a pinned
-/// connection.
-const POOL_SIZE: usize = 3;
 
 /// A decoded reply to `STATSZ`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,16 +29,6 @@ pub(crate) struct Statsz {
     pub(crate) active_servers: i64,
     /// What was wrong with the reply, as in [`super::Reply::flaws`].
     pub(crate) flaws: Vec<String>,
-}
-
-/// The route to another server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RouteTo {
-    /// The peer ID of the remote server.
-    pub(crate) peer: PeerId,
-    /// How many messages were received from the remote server, over the connection that carries the system
-    /// account and Raft; `None` if not reported.
-    pub(crate) received: Option<u64>,
 }
 
 impl Statsz {
@@ -72,7 +58,8 @@ pub(super) struct StatszData<'a> {
 struct Route<'a> {
     #[serde(borrow, default)]
     name: Cow<'a, str>,
-    received: Option<Object<Traffic>>,
+    rid: Option<u64>,
+    received: Option<Object<Counts>>,
 }
 
 #[derive(Deserialize)]
@@ -82,7 +69,7 @@ struct Gateway<'a> {
 }
 
 #[derive(Deserialize)]
-struct Traffic {
+struct Counts {
     msgs: Option<u64>,
 }
 
@@ -91,8 +78,12 @@ impl StatszData<'static> {
     pub(super) fn lenient(statsz: &Fields<'_>, flaws: &mut Flaws) -> Self {
         let route = |route: &Fields<'_>, flaws: &mut Flaws| {
             let received = route.object("received", flaws);
-            let received = received.map(|traffic| Object(Traffic { msgs: traffic.count("msgs", flaws) }));
-            Some(Object(Route { name: route.text("name", flaws).into(), received }))
+            let received = received.map(|counts| Object(Counts { msgs: counts.count("msgs", flaws) }));
+            Some(Object(Route {
+                name: route.text("name", flaws).into(),
+                rid: route.count("rid", flaws),
+                received,
+            }))
         };
         let gateway = |gateway: &Fields<'_>, flaws: &mut Flaws| {
             Some(Object(Gateway { name: gateway.text("name", flaws).into() }))
@@ -111,8 +102,10 @@ impl StatszData<'_> {
         let routes = self.routes.unwrap_or_default();
         let named = || routes.entries.iter().filter(|Object(route)| !route.name.is_empty());
         let unreadable_routes = routes.entries.len() - named().count() + routes.unread;
-        let connection = |Object(route): &Object<Route<'_>>| {
-            (PeerId::of_server(&route.name), route.received.as_ref().and_then(|Object(traffic)| traffic.msgs))
+        let connection = |Object(route): &Object<Route<'_>>| ListedConnection {
+            peer: PeerId::of_server(&route.name),
+            id: route.rid,
+            received: route.received.as_ref().and_then(|Object(counts)| counts.msgs),
         };
         let connections: Vec<_> = named().map(connection).collect();
         let sent = self.gateways.unwrap_or_default();
@@ -123,7 +116,7 @@ impl StatszData<'_> {
         gateways.dedup();
         Statsz {
             server,
-            routes: system_routes(&connections),
+            routes: route::routes(&connections),
             unreadable_routes: count(unreadable_routes),
             gateways,
             unreadable_gateways: count(unreadable_gateways),
@@ -133,31 +126,8 @@ impl StatszData<'_> {
     }
 }
 
-/// Combines the connections to each peer into one route. Each connection is given as its peer and its
-/// received message count.
-///
-/// Pooled connections are not counted, because application traffic could hide a stall on the system account's
-/// dedicated connection. `STATSZ` names no accounts, so we rely on its order: first each peer's pool, then
-/// the connections of pinned accounts (nats-server 2.10 to 2.15, `server/route.go`, `forEachRoute`). Other
-/// pinned accounts cannot be distinguished from the system account.
-fn system_routes(connections: &[(PeerId, Option<u64>)]) -> Vec<RouteTo> {
-    let mut by_peer: BTreeMap<PeerId, Vec<Option<u64>>> = BTreeMap::new();
-    connections.iter().for_each(|(peer, received)| by_peer.entry(*peer).or_default().push(*received));
-    let first_pool = connections.chunk_by(|one, next| one.0 == next.0).next().filter(|_| by_peer.len() > 1);
-    let pool = first_pool.map_or(POOL_SIZE, <[_]>::len);
-    // Without pooling, or before 2.10, everything shares one connection.
-    let pool = if by_peer.values().any(|counts| counts.len() > pool) { pool } else { 0 };
-    let route = |(peer, counts): (PeerId, Vec<Option<u64>>)| {
-        let received =
-            counts.into_iter().skip(pool).try_fold(0, |sum, count| Some(count?.saturating_add(sum)));
-        RouteTo { peer, received }
-    };
-    by_peer.into_iter().map(route).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::observe::wire::decode_statsz;
 
     #[test]
@@ -169,31 +139,6 @@ mod tests {
         assert_eq!(statsz.routes.len(), 2);
         let alone = r#"{"server":{"name":"s1"},"statsz":{"active_servers":1}}"#;
         assert!(decode_statsz(alone.as_bytes()).unwrap().routes.is_empty());
-    }
-
-    #[test]
-    fn route_message_count_excludes_pooled_connections() {
-        // Each letter is a connection to the server of that name. A server's connections have received 1, 10,
-        // 100, … messages, so the sum shows which were counted.
-        let received_from_a = |letters: &str| {
-            let rows = letters.char_indices().map(|(place, peer)| {
-                let earlier = u32::try_from(letters[..place].matches(peer).count()).unwrap();
-                (PeerId::of_server(&peer.to_string()), Some(10_u64.pow(earlier)))
-            });
-            let routes = system_routes(&rows.collect::<Vec<_>>());
-            routes.iter().find(|route| route.peer == PeerId::of_server("a")).unwrap().received
-        };
-        for (what, letters, received) in [
-            ("the default", "aaabbbab", 1_000),
-            ("in another order", "bbbaaaab", 1_000),
-            ("with one peer", "aaaa", 1_000),
-            ("a pool of one", "abba", 10),
-            ("another account with its own connection", "aaabbbabba", 11_000),
-            ("that of the system account is closed", "aaabbbb", 0),
-            ("no pooling", "ab", 1),
-        ] {
-            assert_eq!(received_from_a(letters), Some(received), "{what}");
-        }
     }
 
     #[test]

@@ -238,6 +238,7 @@ fn change(server: &mut Server, words: &[&str]) -> Result<(), String> {
         ["received", messages, "from", other] => {
             server.received.insert((*other).to_owned(), number(messages)?.unsigned_abs());
         }
+        ["lists", "connections", list @ ..] => server.connections = Some(list.join(" ")),
         ["disabled"] => server.reply_mode = ReplyMode::Disabled,
         ["standalone"] => server.reply_mode = ReplyMode::Standalone,
         ["unreadable"] => server.reply_mode = ReplyMode::Unreadable,

@@ -13,7 +13,7 @@ use crate::base::rules::ROUTE_IDLE_MAX;
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::EpochData;
 use crate::observe::view::PeerView;
-use crate::observe::wire::version;
+use crate::observe::wire::{RouteTo, Traffic, version};
 
 /// Replaces [`ROUTE_IDLE_MAX`] for servers before 2.10.21.
 const IDLE_MAX_OF_OLD: Duration = Duration::from_secs(33);
@@ -21,10 +21,10 @@ const IDLE_MAX_OF_OLD: Duration = Duration::from_secs(33);
 const STALL_CHECK_WINDOW: Duration = Duration::from_secs(4);
 
 /// The message counter of a route in one direction.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct ReceivedCount {
-    messages: u64,
-    /// Since when the count has been unchanged while both servers ran; `None` until it has changed once.
+    route: RouteTo,
+    /// Since when the route has been idle while both servers ran; `None` until we have seen it deliver.
     since: Option<Stamp>,
     /// Whether the route counts as stalled, or will within [`STALL_CHECK_WINDOW`] if it stays idle.
     is_uncertain: bool,
@@ -45,38 +45,47 @@ impl RouteStalls {
         self.0.values().any(|count| count.is_uncertain)
     }
 
+    /// Whether we have seen every route deliver a message. Until then, it may have stalled before we first looked.
+    pub(super) fn have_all_delivered(&self) -> bool {
+        self.0.values().all(|count| count.since.is_some())
+    }
+
     pub(super) fn retain(&mut self, is_member: impl Fn(PeerId) -> bool) {
         self.0.retain(|ends, _| ends.iter().all(|end| is_member(*end)));
     }
 
-    /// Records how many messages `receiver` has received from `sender`. `messages` is `None` if the reply has
-    /// no such route or no count.
+    /// Records the route from `sender` that `receiver` reports, if any.
     pub(super) fn record(
         &mut self,
         [receiver, sender]: [&PeerView; 2],
-        messages: Option<u64>,
+        route: Option<&RouteTo>,
         epoch: &EpochData,
     ) {
         let ends = [receiver.id, sender.id];
-        let (before, Some(messages)) = (self.0.remove(&ends), messages) else { return };
-        let mut count = ReceivedCount { messages, since: None, is_uncertain: false, is_stalled: false };
-        match before {
-            None => {}
-            Some(before) if before.messages != messages => count.since = Some(epoch.closed),
-            // A frozen or isolated server sends nothing either, so this time doesn't count against the route.
-            Some(before) if !super::runs(sender) => {
-                count = ReceivedCount {
-                    since: before.since.and(Some(epoch.closed)),
-                    is_uncertain: false,
-                    ..before
-                };
+        let (before, Some(route)) = (self.0.remove(&ends), route.filter(|it| it.has_counts())) else {
+            return;
+        };
+        let fresh = |route, since| ReceivedCount { route, since, is_uncertain: false, is_stalled: false };
+        let Some(mut count) = before else {
+            self.0.insert(ends, fresh(route.clone(), None));
+            return;
+        };
+        let is_stopping = sender.symptoms.announced.is_some() || sender.symptoms.flag_announced;
+        match count.route.advance(route) {
+            Traffic::Received(_) => count = fresh(count.route, Some(epoch.closed)),
+            Traffic::Reconnected => {
+                count = fresh(count.route, (!route.is_only_attempted()).then_some(epoch.closed))
             }
-            Some(before) => {
-                let idle = before.since.map_or(Duration::ZERO, |since| epoch.opened.since(since));
+            // A frozen or isolated server sends nothing either, and neither does one in lame duck mode (nats-server
+            // 2.15, `server/events.go`, `limitStatsz`), so this time doesn't count against the route.
+            Traffic::Idle if !super::runs(sender) || is_stopping => {
+                (count.since, count.is_uncertain) = (count.since.and(Some(epoch.closed)), false);
+            }
+            Traffic::Idle => {
+                let idle = count.since.map_or(Duration::ZERO, |since| epoch.opened.since(since));
                 let limit = idle_max(sender, receiver);
-                let is_stalled = before.is_stalled || idle > limit;
-                count =
-                    ReceivedCount { is_uncertain: idle + STALL_CHECK_WINDOW > limit, is_stalled, ..before };
+                count.is_stalled |= idle > limit;
+                count.is_uncertain = idle + STALL_CHECK_WINDOW > limit;
             }
         }
         self.0.insert(ends, count);

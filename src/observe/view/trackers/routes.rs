@@ -19,7 +19,7 @@ use crate::observe::epoch::EpochData;
 use crate::observe::view::Symptoms;
 use crate::observe::view::ages::TrackerFields;
 use crate::observe::view::observation::Observation;
-use crate::observe::wire::Server;
+use crate::observe::wire::{RouteTo, Server, Traffic};
 
 /// Servers close a route after two unanswered pings, 30 s apart by default (nats-server `server/client.go`).
 pub(crate) const ROUTE_TIMEOUT_MIN: Duration = Duration::from_secs(60);
@@ -35,7 +35,8 @@ pub(crate) struct RouteTracker {
     our_side: State,
     /// For how many epochs no responding server held a connection to the peer, even if few responded.
     closed_epochs: u32,
-    /// The first and the last of the consecutive epochs in which some server has listed a connection to the peer.
+    /// The first and the last of the consecutive epochs in which some server has listed a connection to the peer
+    /// that has delivered a message.
     held: Option<(Stamp, Stamp)>,
     /// Whether a server that has run since the peer last responded has lost its connection to it.
     pub(crate) closed_at_survivor: bool,
@@ -103,13 +104,12 @@ impl State {
 #[derive(Clone, Debug, PartialEq)]
 struct TrafficCounter {
     server: Name,
-    messages: u64,
-    /// The end of the first epoch that showed the current value of `messages`.
+    route: RouteTo,
+    /// The end of the first epoch that showed the current count.
     since: Stamp,
-    /// The start of the last epoch that showed the current value of `messages`. The server may have received
-    /// more since.
+    /// The start of the last epoch that showed the current count. The server may have received more since.
     until: Stamp,
-    /// Whether the count's last change was an increase.
+    /// Whether the last change was traffic, rather than a new connection.
     grew: bool,
 }
 
@@ -136,11 +136,13 @@ impl RouteTracker {
     }
 
     /// Records that a server has a connection to the peer, or that the peer responded to `STATSZ` (`lives`).
-    pub(crate) fn on_held(&mut self, lives: bool, silence: &SilenceTracker) {
+    /// `is_attempt` is whether all its routes may still be rejected.
+    pub(crate) fn on_held(&mut self, lives: bool, is_attempt: bool, silence: &SilenceTracker) {
         // A connection that appears after all had closed indicates that the peer is restarting, not that it
         // is frozen.
         let reopened = self.closed_epochs >= STANDING_EPOCHS_MIN;
-        self.held = silence.streak().map(|it| (self.held.map_or(it.until, |(first, _)| first), it.until));
+        let streak = silence.streak().filter(|_| !is_attempt);
+        self.held = streak.map(|it| (self.held.map_or(it.until, |(first, _)| first), it.until));
         (self.state, self.our_side, self.were_held) = (State::Open, State::Open, lives || !reopened);
         if !reopened {
             self.closed_epochs = 0;
@@ -197,25 +199,28 @@ impl RouteTracker {
         self.our_side.is_lasting()
     }
 
-    /// Whether a connection to the peer has lasted. A server lists even a route that it rejects, for as long as it
-    /// takes to check a hashed password, which can be longer than a poll interval.
+    /// Whether a connection to the peer has been accepted, and has lasted for long enough to bring its response.
     pub(crate) fn are_established(&self) -> bool {
         self.held.is_some_and(|(first, last)| last.since(first) >= STANDSTILL_MIN)
     }
 
-    /// Records how many messages the server `by` has received from the peer.
-    pub(crate) fn on_count(&mut self, by: &Server, messages: u64, epoch: &EpochData) {
+    /// Records the route to the peer that the server `by` reports.
+    pub(crate) fn on_route(&mut self, by: &Server, route: &RouteTo, epoch: &EpochData) {
         let (since, until) = (epoch.closed, epoch.opened);
         if let Some(known) = self.received.get_mut(&by.id) {
-            let more = u128::from(messages.saturating_sub(known.messages));
-            self.flooded |= more * 1_000 > FLOOD_MIN * since.since(known.until).as_millis();
-            known.until = until;
-            if known.messages != messages {
-                // A lower count comes from a new connection, and is not yet evidence of traffic.
-                (known.grew, known.messages, known.since) = (known.messages < messages, messages, since);
+            match known.route.advance(route) {
+                Traffic::Received(messages) => {
+                    self.flooded |=
+                        u128::from(messages) * 1_000 > FLOOD_MIN * since.since(known.until).as_millis();
+                    (known.grew, known.since) = (true, since);
+                }
+                Traffic::Reconnected => (known.grew, known.since) = (false, since),
+                Traffic::Idle => {}
             }
+            known.until = until;
         } else if self.received.len() < COUNTED_MAX {
-            let count = TrafficCounter { server: by.name.clone(), messages, since, until, grew: false };
+            let count =
+                TrafficCounter { server: by.name.clone(), route: route.clone(), since, until, grew: false };
             self.received.insert(by.id.clone(), count);
         }
     }

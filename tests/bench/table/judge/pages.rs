@@ -20,6 +20,8 @@ const LOST_QUORUM_MAX: f64 = 15.0;
 const DELIVERY_MAX: f64 = 5.0;
 /// A disk may be frozen for this long, as for a snapshot, without a page.
 const SNAPSHOT_MAX: f64 = 25.0;
+/// A dead route is only a warning for this long.
+const DEAD_ROUTE_MIN: f64 = 60.0;
 /// How many streams an event names at most.
 const NAMED_MAX: usize = 5;
 
@@ -172,7 +174,15 @@ fn is_justified(record: &Record, page: &Page) -> bool {
             is_split || most_at_once(&IMPAIRED, last(SHORTLY)) || domains.iter().any(has_no_leader)
         }
         "META_103" => touches(&[Crashed, Dead], last(300.0)).count() >= 3,
-        "META_104" => any(&[RouteDead, Partitioned]),
+        "META_104" => {
+            // Alertmanager keeps a page open for a while after its resolution, so ask the other receiver.
+            let is_open =
+                |it: &&Page| it.receiver == "pagerduty" && it.span.covers(Span(at - DELIVERY_MAX, at));
+            let is_same_outage =
+                |it: &Page| it.check == "META_001" && record.was(&it.peer, &[RouteDead], last(0.0));
+            touches(&[RouteDead], last(DELIVERY_MAX)).any(|it| at - it.span.0 >= DEAD_ROUTE_MIN)
+                && !record.pages.iter().filter(is_open).any(is_same_outage)
+        }
         "META_105" => most(&[DataLost], Span(0.0, at)),
         // The write error can be in the job's stream, which the application doesn't follow.
         "META_107" => (named.peek().is_none() && any(&[WritesFail])) || named.any(is_broken),
