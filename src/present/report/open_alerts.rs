@@ -8,6 +8,7 @@ use crate::base::code;
 use crate::decide::alert::Alert;
 use crate::decide::open_alert::{AlertExplanation, OpenAlert};
 use crate::message::{ActiveAlert, LIST_MAX};
+use crate::observe::view::MESH_MAX;
 use crate::present::assessment::Assessment;
 
 /// Returns an alert's current summary, cause and advice. They are empty if the latest poll has no finding for
@@ -16,6 +17,7 @@ fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplanation {
     let Some((group, assessed)) = assessment.of_alert(alert) else { return AlertExplanation::default() };
     let FindingReport { summary, cause, advice, .. } = FindingReport::new(assessed, group, assessment);
     let peers = assessed.finding.problem.due_to.iter().map(ToString::to_string).collect();
+    let missing_routes = assessed.finding.problem.missing_routes.iter().take(MESH_MAX);
     let is_shown = assessed.is_about_the_group() && assessed.finding.verdict.is_bad();
     let headline = is_shown.then(|| assessment.group_headline(group, assessed));
     AlertExplanation {
@@ -26,14 +28,15 @@ fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplanation {
         advice,
         caution: assessment.caution_of(group, assessed),
         peers,
+        missing_routes: missing_routes.map(|ends| ends.map(|end| end.to_string())).collect(),
         is_impact_local: assessed.finding.problem.is_impact_local,
     }
 }
 
 /// Returns the explanation that the reply on `<prefix>.alerts` has for the alert at `rank`. To keep the reply
-/// small, only the worst alerts have one, and META_109, because `ok-to-stop` decides by its caution.
+/// small, only the worst alerts have one, and META_104 and META_109, because `ok-to-stop` decides by theirs.
 pub(crate) fn explain_in_reply(assessment: &Assessment<'_>, rank: usize, alert: &Alert) -> AlertExplanation {
-    let is_explained = rank < LIST_MAX || alert.identity.check == code::META_109;
+    let is_explained = rank < LIST_MAX || [code::META_104, code::META_109].contains(&alert.identity.check);
     if is_explained { explain(assessment, alert) } else { AlertExplanation::default() }
 }
 
