@@ -399,6 +399,7 @@ impl MergeContext<'_> {
                 rules: self.rules,
                 group: view,
                 row,
+                flagged_by_follower: opinions.is_flagged_by_follower(id),
                 reply,
                 run: server.map(|server| &server.id),
                 member: group.members.contains(&id),

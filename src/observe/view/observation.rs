@@ -26,6 +26,8 @@ pub(crate) struct Observation<'a> {
     pub(super) member: bool,
     /// Whether the peer now belongs to another group.
     pub(super) moved: bool,
+    /// Whether a follower that has met the peer flags it as offline.
+    pub(super) flagged_by_follower: bool,
     /// Whether any other peer of the group responded.
     pub(super) others_respond: bool,
     /// Whether so few peers respond that we may be on the minority side of a partition.

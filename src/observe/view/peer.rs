@@ -73,14 +73,14 @@ impl PeerEvidence<'_> {
     /// The fast path for healthy peers. Returns the leader contact if the peer responds normally, leads or is
     /// current, and has sent nothing but its `JSZ` reply.
     fn contact_if_healthy(&self) -> Option<Contact> {
-        let Observation { id, group, row, reply, moved, .. } = self.observation;
+        let Observation { id, group, row, reply, moved, flagged_by_follower, .. } = self.observation;
         let contact = match row {
             Some(row) if row.current && !row.offline => Contact::Fresh,
             None if group.authority.as_ref()?.peer == id => Contact::Unknown,
             Some(_) | None => return None,
         };
-        (reply.and(self.server).is_some() && !moved && !self.reply_index.has_more_than_jsz(id))
-            .then_some(contact)
+        let has_news = moved || flagged_by_follower || self.reply_index.has_more_than_jsz(id);
+        (reply.and(self.server).is_some() && !has_news).then_some(contact)
     }
 
     /// Updates each kind of evidence that is tracked for the peer. The order matters, because later trackers
@@ -105,6 +105,7 @@ impl PeerEvidence<'_> {
         shown.announced = trackers.announcement.get();
         let last_heard = self.server.map(|server| server.last_heard);
         shown.flagged = trackers.flag.update(observation, last_heard, shown.announced.is_some());
+        trackers.follower_flag.update(observation, last_heard, &trackers.routes);
         trackers.silence.update(observation, shown.answers_statsz, trackers.flag.is_set());
         let is_on_again = trackers.off.update(observation, || was_away || self.is_another_run());
         if is_on_again {
@@ -127,6 +128,7 @@ impl PeerEvidence<'_> {
         trackers.peer_list.update(observation);
 
         trackers.flag.show(&mut shown);
+        trackers.follower_flag.show(&trackers.routes, &mut shown);
         trackers.silence.show(&mut shown);
         trackers.off.show(&mut shown);
         trackers.contact.show(observation, &mut shown);
@@ -147,6 +149,8 @@ impl PeerEvidence<'_> {
             trackers.flag.on_stop(*at, is_own);
             if is_own {
                 trackers.announcement.on_stop(*at, stop.kind, &stop.server.id);
+            } else {
+                trackers.follower_flag.on_namesake_stop();
             }
         }
         let first_heard = self.server.and_then(|server| server.first_heard);

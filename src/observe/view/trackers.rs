@@ -3,6 +3,7 @@
 
 mod announcement;
 mod flag;
+mod follower_flag;
 mod jetstream_off;
 mod leader_contact;
 mod peer_list;
@@ -27,6 +28,7 @@ pub(super) struct Trackers {
     pub(super) off: jetstream_off::JetStreamOff,
     pub(super) contact: leader_contact::LeaderContact,
     pub(super) flag: flag::OfflineFlagTracker,
+    pub(super) follower_flag: follower_flag::FollowerFlag,
     pub(super) routes: routes::RouteTracker,
     pub(super) peer_list: peer_list::PeerListTracker,
 }
@@ -61,6 +63,7 @@ impl Trackers {
         self.peer_list.save(&mut fields);
         self.contact.save(&mut fields, now);
         self.flag.save(&mut fields);
+        self.follower_flag.save(&mut fields);
         self.routes.save(&mut fields);
         fields
     }
@@ -72,6 +75,7 @@ impl Trackers {
         self.peer_list.restore(fields);
         self.contact.restore(fields, at);
         self.flag.restore(fields);
+        self.follower_flag.restore(fields);
         self.routes.restore(fields);
     }
 }

@@ -119,9 +119,12 @@ pub(super) fn stop_announced(examined: &ExaminedPeer<'_>) -> Option<String> {
         AnnouncementKind::Shutdown => format!("it sent a shutdown event at {at}"),
         AnnouncementKind::Lameduck => format!("it entered lame duck mode at {at}"),
     });
-    heard.or(sentence(
-        "the leader marked it offline without waiting for a timeout, which indicates a clean shutdown",
-    ))
+    let who = if examined.peer.symptoms.flag_epochs > 0 { "the leader" } else { "another peer" };
+    heard.or_else(|| {
+        Some(format!(
+            "{who} marked it offline without waiting for a timeout, which indicates a clean shutdown"
+        ))
+    })
 }
 
 pub(super) fn lame_duck(examined: &ExaminedPeer<'_>) -> Option<String> {

@@ -194,6 +194,16 @@ impl RouteTracker {
         self.state.lost()
     }
 
+    /// Whether the responding servers have had no connection to the peer in some epoch, however briefly.
+    pub(super) fn have_closed(&self) -> bool {
+        self.closed_epochs > 0 || self.were_lost
+    }
+
+    /// Whether the connections were closed for long enough to show that the peer is down.
+    pub(super) fn were_lost(&self) -> bool {
+        self.were_lost
+    }
+
     /// Whether all responding servers have been disconnected from the peer for longer than a reconnect takes.
     pub(crate) fn is_unreachable(&self) -> bool {
         self.our_side.is_lasting()
