@@ -30,7 +30,7 @@ route:
       repeat_interval: 15m
     # These warnings need attention although every peer is online: a removed server (META_007), a missing route or
     # gateway link (META_104), a replica that is down or missing messages (META_107), and lost messages (META_109).
-    # If the last two are critical, the first route has already taken them.
+    # If the last three are critical, the first route has already taken them.
     - matchers: ['alertname=~"META_(007|104|107|109)"']
       receiver: notice
       group_by: [alertname, system, group]
