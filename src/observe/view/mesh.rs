@@ -202,8 +202,13 @@ impl RouteMesh {
             }
         }
         self.gateways.update(&members, reports, epoch);
-        let all_report = reports.len() == members.len() && self.stalls.have_all_delivered();
-        let has_recovered = (self.recovered || self.gateways.has_recovered()) && reports.len() > 1;
+        self.record_if_complete(reports.len(), members.len(), epoch);
+    }
+
+    /// Records whether this epoch, in which `reports` of the `members` listed their routes, shows that none is missing.
+    fn record_if_complete(&mut self, reports: usize, members: usize, epoch: &EpochData) {
+        let all_report = reports == members && self.stalls.have_all_delivered();
+        let has_recovered = (self.recovered || self.gateways.has_recovered()) && reports > 1;
         if self.missing.is_empty() && (all_report || has_recovered) {
             self.routes_complete_at = Some(epoch.closed);
             if !self.gateways.has_missing_connections() && (self.gateways.is_complete() || has_recovered) {
