@@ -27,6 +27,8 @@ pub(crate) struct Statsz {
     /// How many servers share the system account, including this one. Crashed servers are counted for
     /// minutes.
     pub(crate) active_servers: i64,
+    /// The resident memory of the process in bytes; 0 if the server could not measure it.
+    pub(crate) memory: Option<u64>,
     /// What was wrong with the reply, as in [`super::Reply::flaws`].
     pub(crate) flaws: Vec<String>,
 }
@@ -52,6 +54,7 @@ pub(super) struct StatszData<'a> {
     gateways: Option<Bounded<Object<Gateway<'a>>>>,
     #[serde(default)]
     active_servers: i64,
+    mem: Option<i64>,
 }
 
 #[derive(Deserialize)]
@@ -92,6 +95,7 @@ impl StatszData<'static> {
             routes: statsz.each("routes", flaws, route),
             gateways: statsz.each("gateways", flaws, gateway),
             active_servers: statsz.number("active_servers", flaws).unwrap_or_default(),
+            mem: statsz.number("mem", flaws),
         }
     }
 }
@@ -121,6 +125,7 @@ impl StatszData<'_> {
             gateways,
             unreadable_gateways: count(unreadable_gateways),
             active_servers: self.active_servers,
+            memory: self.mem.and_then(|bytes| bytes.try_into().ok()),
             flaws: flaws.into_descriptions(),
         }
     }
