@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::asset_text::{describe_asset_counts, describe_condition};
 use super::lost_data::{self, LostData};
 use crate::message::{AffectedAsset, AssetImpact, CatchUp, ImpactCounts};
-pub(crate) use health_checks::{HealthResponse, HealthResponses, HealthResults, HealthRound};
+pub(crate) use health_checks::{HealthResponse, HealthResponses, HealthRound};
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use published::{PublishedImpacts, carries_impact};
 

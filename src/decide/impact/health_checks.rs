@@ -32,15 +32,14 @@ pub(crate) struct HealthRound {
     pub(crate) targets: Vec<TargetServer>,
 }
 
-/// The results of a round, or the reason why connecting failed.
-pub(crate) type HealthResponses = Result<HealthResults, String>;
-
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HealthResults {
-    /// The response of each server, by server ID.
-    pub(crate) servers: BTreeMap<Name, HealthResponse>,
+pub(crate) struct HealthResponses {
+    /// The responses by server ID.
+    pub(crate) by_server: BTreeMap<Name, HealthResponse>,
     /// The streams that the servers listed for their checks, by group key.
     pub(crate) streams: BTreeMap<Name, StreamRecords>,
+    /// Why no new connection could be opened. Any responses then came over the previous one.
+    pub(crate) connect_failure: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -98,8 +97,8 @@ impl HealthRounds {
     /// connect is reported. Returns `None` if the watcher's state was reset in the meantime.
     pub(super) fn handle_responses(&mut self, responses: HealthResponses, now: Stamp) -> Option<Name> {
         let group = self.in_flight.take()?;
-        self.next = Some(now.plus(if responses.is_ok() { EVERY } else { RETRY }));
-        for (run, HealthResponse { check, took }) in responses.unwrap_or_default().servers {
+        self.next = Some(now.plus(if responses.connect_failure.is_none() { EVERY } else { RETRY }));
+        for (run, HealthResponse { check, took }) in responses.by_server {
             let Some(server) = self.servers.get_mut(&run) else { continue };
             server.failures =
                 if check.is_ok() && took < SLOW { 0 } else { server.failures.saturating_add(1) };

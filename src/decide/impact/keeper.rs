@@ -283,10 +283,10 @@ impl InventoryKeeper {
     }
 
     pub(crate) fn health_checked(&mut self, responses: HealthResponses, now: Stamp) {
-        for (group, listed) in responses.iter().flat_map(|it| &it.streams) {
+        for (group, listed) in &responses.streams {
             self.changed |= self.inventories.get_mut(group).is_some_and(|it| it.add_listing(listed));
         }
-        let failure = responses.as_ref().err().cloned();
+        let failure = responses.connect_failure.clone();
         if let Some(group) = self.health_rounds.handle_responses(responses, now) {
             self.task_health.record(RecurringTask::Connect, &group, failure, now);
         }

@@ -171,7 +171,7 @@ async fn check_health(
         let mut results = health::list_and_check(handle, &checked, Clock::new(), HEALTH_TIMEOUT).await;
         let check = |target: &TargetServer| {
             target.health_method()?;
-            results.servers.remove(&target.run).ok_or("it has the ID of another server")?.check
+            results.by_server.remove(&target.run).ok_or("it has the ID of another server")?.check
         };
         targets.iter().map(check).collect()
     };

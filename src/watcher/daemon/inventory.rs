@@ -76,7 +76,7 @@ pub(super) fn record_health_checks(
     lines: &mut Vec<Line>,
     now: Stamp,
 ) {
-    for (run, answer) in answers.iter().flat_map(|it| &it.servers) {
+    for (run, answer) in &answers.by_server {
         let failure = answer.check.as_ref().err();
         lines.extend(
             failure.map(|why| Line::debug(format!("cannot check the health of server {run}: {why}"))),

@@ -394,7 +394,7 @@ impl Story {
                 return self.end_aux_state_write(who, aux_state, content);
             }
             Pending::RefreshAssets(refresh) => return self.refresh_assets(who, *refresh),
-            Pending::CheckHealth => return self.wake(who, Wake::HealthChecked(Ok(Default::default()))),
+            Pending::CheckHealth => return self.wake(who, Wake::HealthChecked(Default::default())),
             Pending::Announcement(subject, payload) => {
                 node.announcements.push((now, subject, payload));
                 Wake::Urgent

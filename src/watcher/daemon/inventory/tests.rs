@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use crate::base::name::PeerId;
 use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
-use crate::decide::impact::{AssetReport, Availability, HealthResponse, HealthResults};
+use crate::decide::impact::{AssetReport, Availability, HealthResponse, HealthResponses};
 use crate::decide::stop_gate::{self as gate, GateRequest, Safety, StopRequest, WatcherResponse};
 use crate::message::Monitor;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
@@ -106,12 +106,11 @@ impl Watcher {
                 let answer = |it: &TargetServer| {
                     (it.run.clone(), HealthResponse { check: self.health(it), took: Duration::ZERO })
                 };
+                let by_server = round.targets.iter().map(answer).collect();
                 let listed = self.cluster.snapshot(AssetSnapshot::new(now), &round.targets);
                 let streams = [(step.view.groups[0].key.clone(), StreamRecords::of_listing(&listed))].into();
-                let answers = HealthResults { servers: round.targets.iter().map(answer).collect(), streams };
-                self.pipeline
-                    .keeper()
-                    .health_checked(self.connect_error.map_or(Ok(answers), |why| Err(why.into())), now);
+                let connect_failure = self.connect_error.map(str::to_owned);
+                self.pipeline.keeper().health_checked(HealthResponses { by_server, streams, connect_failure }, now);
                 self.health_checks += round.targets.len();
             }
             self.refresh_if_due(&step.view);
