@@ -32,7 +32,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
     };
     let (what, cost) = match task {
         RecurringTask::Connect => {
-            ("open a new connection", "it would be unable to reconnect, and cannot see changes to streams")
+            ("open a new connection", "it would be unable to reconnect, and may miss changes to streams")
         }
         RecurringTask::TakeInventory => {
             ("list the streams", "alerts may not name the streams that are affected")

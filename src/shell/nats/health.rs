@@ -13,10 +13,11 @@ use tokio::time::{sleep, timeout};
 use super::asset_snapshot::is_same_cluster;
 use super::collect::PING_JSZ;
 use super::connect::FailoverHandle;
+use super::renewed_link::RenewedLink;
 use super::request::{first_reply, reply_from, run_blocking};
 use crate::base::name::{Name, bytes, is_subject};
 use crate::decide::diagnosis::Question;
-use crate::decide::impact::{HealthResponse, HealthResponses, HealthResults, HealthRound};
+use crate::decide::impact::{HealthResponse, HealthResponses, HealthRound};
 use crate::observe::asset_snapshot::{
     ApiReply, AssetListReply, AssetSnapshot, Gateways, HealthCheck, HealthPlan, ListDetail, TargetServer,
 };
@@ -217,16 +218,22 @@ impl Requester {
     }
 }
 
-/// Runs a watcher's round of health checks on a new connection. This tests whether the watcher can still
-/// connect, and keeps a large reply from closing the polling connection.
+/// Runs a watcher's round of health checks on their own connection, so that a large reply cannot close the polling
+/// connection.
 pub(super) async fn round(
-    observing: &FailoverHandle,
+    links: &mut RenewedLink,
     round: &HealthRound,
     clock: Clock,
     limit: Duration,
 ) -> HealthResponses {
-    let link = observing.open_sibling("inventory").await.map_err(|failure| failure.to_string())?;
-    Ok(list_and_check(&link.failover_handle(), &round.targets, clock, limit).await)
+    let (link, connect_failure) = match links.renew().await {
+        Ok(new) => (Some(new), None),
+        Err((why, previous)) => (previous, Some(why)),
+    };
+    let Some(link) = link else { return HealthResponses { connect_failure, ..HealthResponses::default() } };
+    let responses = list_and_check(&link.failover_handle(), &round.targets, clock, limit).await;
+    links.keep(link);
+    HealthResponses { connect_failure, ..responses }
 }
 
 /// Lists the streams of these servers and checks their health. Listing consumers is more expensive, so the
@@ -236,9 +243,9 @@ pub(crate) async fn list_and_check(
     targets: &[TargetServer],
     clock: Clock,
     limit: Duration,
-) -> HealthResults {
+) -> HealthResponses {
     let requester = Requester::new(link.clone(), limit);
-    let mut results = HealthResults::default();
+    let mut results = HealthResponses::default();
     for group in targets.chunk_by(|one, next| one.group == next.group) {
         let (mut first, snapshot) = requester.check_group(group, ListDetail::Streams, clock).await;
         let streams = run_blocking(move || StreamRecords::of_listing(&snapshot)).await;
@@ -256,7 +263,7 @@ pub(crate) async fn list_and_check(
                 }
             }
         }
-        results.servers.extend(group.iter().map(|target| target.run.clone()).zip(first));
+        results.by_server.extend(group.iter().map(|target| target.run.clone()).zip(first));
     }
     results
 }

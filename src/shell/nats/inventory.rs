@@ -15,6 +15,7 @@ use super::asset_snapshot::{AssetLister, SAMPLE_PAUSE};
 use super::config::ConnectConfig;
 use super::connect::{FailoverHandle, Retry, connect};
 use super::health::{self, HealthErrors, Requester};
+use super::renewed_link::RenewedLink;
 use super::request::run_blocking;
 use crate::decide::alert::AlertTable;
 use crate::decide::impact::{AssetReports, HealthResponses, HealthRound};
@@ -39,24 +40,38 @@ const CONFIRM_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_mil
 struct InventoryRefresher {
     config: ConnectConfig,
     clock: Clock,
-    /// A watcher's polling connection, whose server is also used for refreshes. `None` for a command.
-    observing: Option<FailoverHandle>,
+    /// A watcher's connections for refreshes. `None` for a command.
+    links: Option<RenewedLink>,
     lister: Option<AssetLister>,
 }
 
 impl InventoryRefresher {
     fn of_command(config: &ConnectConfig) -> Self {
-        Self { config: config.clone(), clock: Clock::new(), observing: None, lister: None }
+        Self { config: config.clone(), clock: Clock::new(), links: None, lister: None }
     }
 
     async fn lister(&mut self) -> Result<&mut AssetLister, String> {
-        let link = match (self.lister.take(), &self.observing) {
-            (Some(lister), _) => Ok(lister.link),
-            (None, Some(failover_handle)) => failover_handle.open_sibling("inventory").await,
-            (None, None) => connect(&self.config, Retry::Once).await,
+        let link = match (self.lister.take(), &mut self.links) {
+            (Some(lister), _) => lister.link,
+            (None, Some(links)) => links.renew().await.or_else(|(why, previous)| previous.ok_or(why))?,
+            (None, None) => {
+                connect(&self.config, Retry::Once).await.map_err(|failure| failure.to_string())?
+            }
         };
-        let link = link.map_err(|failure| failure.to_string())?;
         Ok(self.lister.insert(AssetLister { link, reply_timeout: self.config.timeout }))
+    }
+
+    /// Puts a watcher's connection aside, and waits for the next refresh. That opens a new one, in case the polling
+    /// connection has failed over.
+    async fn idle_until(
+        &mut self,
+        orders: &mut mpsc::Receiver<InventoryRefresh>,
+    ) -> Option<InventoryRefresh> {
+        let links = self.links.as_mut()?;
+        if let Some(lister) = self.lister.take() {
+            links.keep(lister.link);
+        }
+        links.idle_until(orders).await
     }
 
     async fn snapshot(&mut self, refresh: &InventoryRefresh, detail: ListDetail) -> AssetSnapshot {
@@ -72,7 +87,7 @@ impl InventoryRefresher {
 
     async fn refresh(&mut self, mut refresh: InventoryRefresh) -> RefreshResult {
         let snapshot = self.snapshot(&refresh, ListDetail::Configurations).await;
-        let is_command = self.observing.is_none();
+        let is_command = self.links.is_none();
         let (doubts, may_end_early, vanished, mut snapshot, refresh) = run_blocking(move || {
             refresh.targets.retain(|target| snapshot.servers.contains_key(&target.peer));
             let ahead = ConsumersAhead::are_suspected(&snapshot).then_some(ListDetail::Streams);
@@ -220,23 +235,20 @@ impl InventoryTasks {
         let (current, known) = watch::channel(Inventories::new());
         let (health_rounds, mut rounds) = mpsc::channel(1);
         let (checked, health_responses) = mpsc::channel(1);
-        let (client, failover_handle, limit) = (observing.client.clone(), observing.clone(), config.timeout);
+        let (client, limit) = (observing.client.clone(), config.timeout);
+        let [links, mut health_links] = [observing.clone(), observing].map(RenewedLink::new);
         let mut refresher =
-            InventoryRefresher { config: config.clone(), clock, observing: Some(observing), lister: None };
+            InventoryRefresher { config: config.clone(), clock, links: Some(links), lister: None };
         let mut tasks = JoinSet::new();
         tasks.spawn(exchange::serve(client, prefix.to_owned(), known));
         tasks.spawn(async move {
-            while let Some(refresh) = ordered.recv().await {
-                let refreshed = refresher.refresh(refresh).await;
-                // Disconnect, so that the next refresh follows the polling connection if that has failed
-                // over.
-                refresher.lister = None;
-                done.send(refreshed).await.ok();
+            while let Some(refresh) = refresher.idle_until(&mut ordered).await {
+                done.send(refresher.refresh(refresh).await).await.ok();
             }
         });
         tasks.spawn(async move {
-            while let Some(round) = rounds.recv().await {
-                checked.send(health::round(&failover_handle, &round, clock, limit).await).await.ok();
+            while let Some(round) = health_links.idle_until(&mut rounds).await {
+                checked.send(health::round(&mut health_links, &round, clock, limit).await).await.ok();
             }
         });
         Self { orders, results, health_rounds, health_responses, current, _tasks: tasks }

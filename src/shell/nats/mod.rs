@@ -15,6 +15,7 @@ pub(crate) mod listen;
 pub(crate) mod peer_channel;
 pub(crate) mod poller;
 pub(crate) mod publish;
+mod renewed_link;
 mod request;
 pub(crate) mod service;
 pub(crate) mod stop_gate;
