@@ -48,6 +48,8 @@ pub(crate) struct AssetSnapshot {
     pub(crate) servers: BTreeMap<PeerId, ReportingServer>,
     /// An error message for each server that failed to list its assets.
     pub(crate) failures: Vec<String>,
+    /// Those of these servers that were not asked, because their list could close a leaf node connection.
+    pub(crate) skipped: BTreeSet<PeerId>,
     pub(crate) assets: BTreeMap<AssetKey, Asset>,
     pub(crate) accounts: AccountNames,
     /// The peer names found in the streams' replica lists. They are needed because, without a meta leader, a
@@ -62,6 +64,7 @@ pub(crate) struct AssetSnapshot {
     pub(crate) catching_up: BTreeMap<PeerId, BTreeSet<Box<str>>>,
     /// `None` unless `RAFTZ` has shown a meta leader with a quorum.
     pub(crate) meta_log: Option<MetaLog>,
+    pub(crate) meta_logs: BTreeMap<PeerId, MetaLogTimes>,
     /// The error message of the last failed `RAFTZ` request.
     pub(crate) raftz_failure: Option<String>,
     /// The `HEALTHZ` results for streams that a server was expected to list, but didn't.
@@ -88,6 +91,16 @@ pub(crate) struct ReportingServer {
     pub(crate) reached_limits: ReachedLimits,
     /// The server's JetStream accounts; `None` if the server was not asked to list its streams.
     pub(crate) accounts: Option<BTreeSet<Arc<str>>>,
+}
+
+/// What a server reports about the compaction of its meta log, by its own clock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MetaLogTimes {
+    pub(crate) listed_ns: i64,
+    /// When the server last began a meta snapshot, whether or not that succeeded.
+    pub(crate) snapshot_ns: i64,
+    /// When it stored the oldest entry that is still in the log, according to `RAFTZ`.
+    pub(crate) oldest_entry_ns: Option<i64>,
 }
 
 /// The storage limits that a server has reached. It then rejects messages for every stream of that storage
@@ -257,6 +270,8 @@ impl AssetSnapshot {
             observers: BTreeMap::new(),
             catching_up: BTreeMap::new(),
             meta_log: None,
+            skipped: BTreeSet::new(),
+            meta_logs: BTreeMap::new(),
             raftz_failure: None,
             health,
             faults,

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::{ApiReply, AssetKey, AssetSnapshot};
 use crate::base::name::{Name, PeerId, printable, shortened};
-use crate::observe::wire::health::{META_WRITE_ERROR, describe_errno};
+use crate::observe::wire::health::{META_WRITE_ERROR, describe_errno, is_disk_failure};
 
 /// The size limit for a decompressed `HEALTHZ` reply, which is enough for some 80,000 errors.
 const BYTES_MAX: u64 = 16 << 20;
@@ -270,6 +270,19 @@ impl FaultReports {
             Some(error) => error.clone(),
             None => Some("its Raft node has stopped".into()),
         })
+    }
+
+    /// Whether any of a server's write errors shows that its disk is read-only or failing.
+    pub(crate) fn has_failing_disk(&self, server: PeerId) -> bool {
+        let check = self.checks.get(&server).and_then(|check| check.as_ref().ok());
+        let of_replicas = check.iter().flat_map(|it| it.health_errors.values()).filter_map(|it| match it {
+            ReplicaHealthError::WriteError(error) => Some(error),
+            ReplicaHealthError::Stopped | ReplicaHealthError::Unhealthy => None,
+        });
+        let accounts = self.nodes.get(&server).into_iter().flat_map(BTreeMap::values);
+        let of_nodes = accounts.flat_map(BTreeMap::values).flatten();
+        let of_meta_log = check.and_then(|it| it.meta_write_error.as_ref());
+        of_replicas.chain(of_nodes).chain(of_meta_log).any(|error| is_disk_failure(error))
     }
 
     /// Returns what a server's health check says is wrong with its meta layer, other than a write error.

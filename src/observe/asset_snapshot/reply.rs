@@ -12,12 +12,13 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{
-    Asset, AssetKey, AssetSnapshot, Backlog, Backlogs, ListDetail, ListedReplica, ReachedLimits, Replica,
-    ReplicaCounts, ReportingServer, Retention, StreamSample, StreamSettings, TargetServer,
-    UnlistedStreamHealth,
+    Asset, AssetKey, AssetSnapshot, Backlog, Backlogs, ListDetail, ListedReplica, MetaLogTimes,
+    ReachedLimits, Replica, ReplicaCounts, ReportingServer, Retention, StreamSample, StreamSettings,
+    TargetServer, UnlistedStreamHealth,
 };
 use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
 use crate::base::stamp::parse_wall_ns;
+use crate::observe::wire::health::META_GROUP;
 use crate::observe::wire::version::{dates_first_message_itself, undoes_rollups};
 
 /// The size limit for a decompressed reply: enough for some 200,000 replicas with their configurations.
@@ -78,6 +79,12 @@ struct Meta {
     leader: Option<Name>,
     #[serde(default)]
     cluster_size: i64,
+    snapshot: Option<MetaSnapshot>,
+}
+
+#[derive(Deserialize)]
+struct MetaSnapshot {
+    last_time: Option<Box<str>>,
 }
 
 #[derive(Deserialize)]
@@ -212,6 +219,14 @@ pub(crate) struct RaftGroup {
     pub(super) leader: Option<IgnoredAny>,
     pub(super) wal_error: Option<serde_json::Value>,
     pub(super) peers: Option<BTreeMap<Box<str>, IgnoredAny>>,
+    wal: Option<RaftLog>,
+}
+
+#[derive(Deserialize)]
+struct RaftLog {
+    #[serde(default)]
+    messages: u64,
+    first_ts: Option<Box<str>>,
 }
 
 #[derive(Deserialize)]
@@ -376,6 +391,11 @@ impl AssetSnapshot {
         };
         self.servers.insert(target.peer, reporter);
         let now_ns = wall_ns(list.now.as_deref());
+        let last_snapshot = list.meta_cluster.and_then(|meta| meta.snapshot?.last_time);
+        if let Some(snapshot_ns) = last_snapshot.as_deref().and_then(parse_wall_ns) {
+            self.meta_logs
+                .insert(target.peer, MetaLogTimes { listed_ns: now_ns, snapshot_ns, oldest_entry_ns: None });
+        }
         for Account { id, name, stream_detail } in list.account_details {
             if *name != *id && !stream_detail.is_empty() {
                 self.accounts.insert(id.clone(), name);
@@ -465,7 +485,12 @@ impl AssetSnapshot {
                 let nodes = groups.iter().map(|(name, group)| (&**name, group.wal_error.as_ref()));
                 self.faults.add_nodes(target.peer, account.clone(), nodes);
                 let known = self.voters.entry(account).or_default();
-                for (name, RaftGroup { size, observer, catching_up, .. }) in groups {
+                for (name, RaftGroup { size, observer, catching_up, wal, .. }) in groups {
+                    if let Some(log) = wal.filter(|log| &*name == META_GROUP && log.messages > 0)
+                        && let Some(times) = self.meta_logs.get_mut(&target.peer)
+                    {
+                        times.oldest_entry_ns = log.first_ts.as_deref().and_then(parse_wall_ns);
+                    }
                     if catching_up {
                         self.catching_up.entry(target.peer).or_default().insert(name.clone());
                     }

@@ -13,9 +13,13 @@ use crate::base::duration::parse_duration;
 use crate::base::name::{Name, PeerId};
 
 /// The name of the meta group among the Raft groups.
-const META_GROUP: &str = "_meta_";
+pub(crate) const META_GROUP: &str = "_meta_";
 /// The prefix of a meta log write error in `HEALTHZ` (nats-server 2.14 and later, `server/monitor.go`).
 pub(crate) const META_WRITE_ERROR: &str = "JetStream meta layer write error: ";
+/// How Go spells the errors of the operating system that change a decision. `HEALTHZ` gives no error numbers.
+const IO_ERROR: &str = "input/output error";
+const NO_DESCRIPTORS: &str = "too many open files";
+const READ_ONLY: &str = "read-only file system";
 const NO_SERVER: &str = "the reply names no server";
 /// A contact longer ago than this counts as none: servers send "never" as the time since the year 1.
 const LAST_SEEN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -153,14 +157,23 @@ fn describe_error(error: &Value) -> String {
 /// Describes the errno in a JSON-encoded Go error. These numbers mean the same on Linux, macOS and the BSDs.
 pub(crate) fn describe_errno(error: &Value) -> Option<String> {
     Some(match error["Err"].as_u64()? {
-        5 => "input/output error".to_owned(),
+        5 => IO_ERROR.to_owned(),
         13 => "permission denied".to_owned(),
-        24 => "too many open files".to_owned(),
+        24 => NO_DESCRIPTORS.to_owned(),
         27 => "file too large".to_owned(),
         28 => "no space left on device".to_owned(),
-        30 => "read-only file system".to_owned(),
+        30 => READ_ONLY.to_owned(),
         number => format!("errno {number}"),
     })
+}
+
+/// Whether a write error means that the file system no longer writes its page cache to the disk.
+pub(crate) fn is_disk_failure(error: &str) -> bool {
+    error.contains(READ_ONLY) || error.contains(IO_ERROR)
+}
+
+pub(crate) fn is_out_of_descriptors(error: &str) -> bool {
+    error.contains(NO_DESCRIPTORS)
 }
 
 /// Parses a duration in the format of Go, such as `1m2.5s`; `None` for anything else and for values that mean

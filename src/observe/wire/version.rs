@@ -80,6 +80,13 @@ pub(crate) fn full_disk_deletes_meta_log(text: &str) -> bool {
     numbers(text).is_some_and(|it| it < (2, 12, 9) || it == (2, 14, 0))
 }
 
+/// Whether a server of this version reads its meta snapshot every minute, and deletes it if it cannot open it
+/// (nats-server `server/raft.go`, `loadLastSnapshot`; measured on 2.12.8). Older ones delete it too, but have no routine
+/// reason to read it while they run, and 2.14 keeps it.
+pub(crate) fn loses_meta_snapshot_without_descriptors(text: &str) -> bool {
+    matches!(numbers(text), Some((2, 12, 5..)))
+}
+
 /// Whether a server of this version can delete its replica of a stream when it starts, if an application has declared
 /// that stream again. The declaration changes the creation time, so the stream looks new in a meta snapshot. We
 /// measured that on both versions, and nats-server's pull request 8449 fixed it.

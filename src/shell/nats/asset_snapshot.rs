@@ -57,7 +57,13 @@ impl AssetLister {
         detail: ListDetail,
     ) -> AssetSnapshot {
         for target in targets {
-            let reply = self.list(target, detail).await;
+            let reply = match self.check_list_fits(target).await {
+                Ok(()) => self.list(target, detail).await,
+                Err(why) => {
+                    snapshot.skipped.insert(target.peer);
+                    Err(why)
+                }
+            };
             let target = target.clone();
             snapshot = run_blocking(move || {
                 snapshot.add(&target, reply);
@@ -183,9 +189,9 @@ impl AssetLister {
         }
     }
 
-    /// Requests one server's streams and consumers, unless the reply could close a leaf node connection by
-    /// exceeding `max_payload`. Routes and gateways have no such limit (nats-server, `server/leafnode.go`).
-    async fn list(&mut self, target: &TargetServer, detail: ListDetail) -> Result<AssetListReply, String> {
+    /// Fails if a server's list could close a leaf node connection by exceeding `max_payload`. Routes and gateways
+    /// have no such limit (nats-server, `server/leafnode.go`).
+    async fn check_list_fits(&mut self, target: &TargetServer) -> Result<(), String> {
         let own = self.link.client.server_info();
         if !is_same_cluster(&own, target) && target.may_exceed(own.max_payload) {
             let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
@@ -199,6 +205,11 @@ impl AssetLister {
                 ));
             }
         }
+        Ok(())
+    }
+
+    /// Requests one server's streams and consumers.
+    async fn list(&mut self, target: &TargetServer, detail: ListDetail) -> Result<AssetListReply, String> {
         let replies = self.request_all(PING_JSZ, vec![target.list_request(detail)], &target.run).await?;
         replies.into_iter().next().ok_or_else(|| "no reply".to_owned())
     }
