@@ -65,6 +65,9 @@ pub(crate) struct Inventory {
     /// The servers that listed streams but gave no health check, each with the reason.
     #[serde(skip)]
     pub(crate) health_unchecked: BTreeMap<PeerId, String>,
+    /// The servers that the last refresh did not ask, because their list could close a leaf node connection.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) skipped: BTreeSet<PeerId>,
     /// The peers that the streams named as their replicas in the last refresh.
     #[serde(skip)]
     pub(crate) peer_names: BTreeMap<PeerId, Name>,

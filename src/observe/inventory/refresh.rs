@@ -434,6 +434,7 @@ impl<'a> InventoryBuilder<'a> {
             accounts: Arc::new(self.accounts),
             voters_unchecked: self.voters_unchecked,
             health_unchecked: self.snapshot.faults.unchecked().collect(),
+            skipped: self.snapshot.skipped.clone(),
             peer_names: self.snapshot.peer_names.clone(),
             suspects_loss: self.records.has_unconfirmed_loss()
                 || self.has_lost_log == Some(true)

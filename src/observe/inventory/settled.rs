@@ -27,11 +27,12 @@ pub(crate) enum Doubt {
 
 impl Inventory {
     /// Returns the most serious doubt. A peer that has never listed its streams raises none, because there is nothing
-    /// to compare them with.
+    /// to compare them with. Nor does one that the watcher cannot ask, because that doubt would never end.
     pub(crate) fn doubt(&self, group: &GroupView, now_ns: i64) -> Option<Doubt> {
         let is_unmeasured = |peer: &&PeerView| {
             let is_running = peer.answer == Answer::Member && !peer.outsider;
-            is_running && self.hosts.contains_key(&peer.id) && self.measured(peer).is_none()
+            let is_listable = self.hosts.contains_key(&peer.id) && !self.skipped.contains(&peer.id);
+            is_running && is_listable && self.measured(peer).is_none()
         };
         let pages = |loss: &MessageLoss| loss.has_orphans() || loss.is_critical();
         if self.orphans.as_ref().is_some_and(|it| between(it.seen_ns, now_ns) < LOSS_SHOWN) {
