@@ -20,6 +20,7 @@ mod assets;
 mod by_server;
 mod collector;
 mod decision;
+mod descriptors;
 mod evidence;
 #[allow(dead_code, clippy::unwrap_used, reason = "it serves tests, and the fuzzer uses a part")]
 #[cfg(any(test, fuzzing))]
@@ -28,6 +29,7 @@ mod known_gaps;
 mod members;
 mod outsiders;
 mod restart_loss;
+mod restart_order;
 mod routes;
 mod snapshots;
 mod stopped_streams;
@@ -43,7 +45,7 @@ pub(crate) use decision::{AssetQuorum, EvidenceKind, GateDecision, Safety};
 pub(crate) use evidence::{GateEvidence, WatcherResponse};
 pub(crate) use known_gaps::KnownGaps;
 pub(crate) use members::RemainingQuorum;
-pub(crate) use outsiders::{DoomedServer, StandaloneServers};
+pub(crate) use outsiders::{DeletionCause, DoomedServer, StandaloneServers};
 pub(crate) use restart_loss::{RestartLoss, Upgrade};
 
 use crate::base::name::{Name, PeerId, join_some, printable};

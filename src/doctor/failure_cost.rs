@@ -14,8 +14,8 @@ use crate::base::name::{Name, ShortNames, join_some, printable};
 use crate::decide::asset_text::{counted, describe_asset_counts};
 use crate::decide::impact::InventoryOptions;
 use crate::decide::stop_gate::{
-    AssetQuorum, EvidenceKind, GateDecision, GateEvidence, Listing, RestartLoss, Safety, ServerStop,
-    StopRequest,
+    AssetQuorum, DeletionCause, EvidenceKind, GateDecision, GateEvidence, Listing, RestartLoss, Safety,
+    ServerStop, StopRequest,
 };
 use crate::message::AffectedAsset;
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
@@ -222,12 +222,17 @@ fn describe_emptied(streams: u64, consumers: u64) -> String {
 fn cure(decision: &GateDecision) -> &str {
     let blocks = |is: fn(&AssetQuorum) -> bool| decision.blocking.iter().any(is);
     match (decision.doomed.first(), decision.alerts.first()) {
-        (Some(server), _) if server.removed => "rejoin",
-        (Some(_), _) => "standalone",
+        (Some(server), _) => match server.cause {
+            DeletionCause::Removed => "rejoin",
+            DeletionCause::Standalone => "standalone",
+            DeletionCause::NoMetaSnapshot => "open-files",
+        },
+        _ if blocks(|it| it.losses.contains(&RestartLoss::FailingDisk)) => "write-error",
+        _ if blocks(|it| it.lacks_account) => "account",
         _ if blocks(|it| it.has_gap) => "rebuild",
         (None, Some(alert)) => &alert.check,
         _ if blocks(|it| it.broken) => "META_107",
-        _ if blocks(|it| it.loss == Some(RestartLoss::EmptyStore)) => "META_109",
+        _ if blocks(|it| it.losses.contains(&RestartLoss::EmptyStore)) => "META_109",
         (None, None) => "restart",
     }
 }

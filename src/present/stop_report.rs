@@ -56,9 +56,7 @@ impl<'a> StopReport<'a> {
         };
         let (code, summary) = match verdict {
             Safety::Safe => {
-                let will = if stop.any { "in memory can" } else { "in memory will" };
-                let losing = losses(decision.interrupted.iter().chain(&decision.ignored), will);
-                let loss = losing.map(|losses| format!(", but {losses}"));
+                let loss = accepted_losses(stop, decision).map(|losses| format!(", but {losses}"));
                 let scope = decision
                     .unchecked_groups
                     .as_ref()
@@ -108,15 +106,20 @@ impl<'a> StopReport<'a> {
         } else {
             "Unavailable during the stop"
         };
-        let lists = [
-            ("Blocked by", blocking),
-            ("Cannot be evaluated (being created, scaled, moved or deleted, or replicas differ)", changing),
+        let (available, interrupted) =
+            interrupted.iter().partition(|it| it.loses_messages && it.quorum.holds());
+        let lists: [(&str, Vec<&AssetQuorum>); 5] = [
+            ("Blocked by", blocking.iter().collect()),
+            (
+                "Cannot be evaluated (being created, scaled, moved or deleted, or replicas differ)",
+                changing.iter().collect(),
+            ),
             (unavailable, interrupted),
-            ("Ignored, and may fail during the stop", ignored),
+            ("Available, but can lose messages", available),
+            ("Ignored, and may fail during the stop", ignored.iter().collect()),
         ];
-        for (title, assets) in lists {
-            lines.extend(count(assets).map(|count| format!("\n{title}: {count}")));
-            let mut assets: Vec<&AssetQuorum> = assets.iter().collect();
+        for (title, mut assets) in lists {
+            lines.extend(count(assets.iter().copied()).map(|count| format!("\n{title}: {count}")));
             assets.sort_by_key(|entry| (!entry.loses_messages, entry.asset.consumer.is_some()));
             lines.extend(assets.iter().take(NAMED_MAX).map(|entry| format!("  {}", self.line(entry))));
             if assets.len() > NAMED_MAX {
@@ -177,22 +180,21 @@ impl<'a> StopReport<'a> {
         [("Not checked", not_checked.collect()), ("Notes", notes.cloned().chain(differing).collect())]
     }
 
-    fn line(&self, AssetQuorum { asset, quorum, loss, .. }: &AssetQuorum) -> String {
+    fn line(&self, AssetQuorum { asset, quorum, losses, .. }: &AssetQuorum) -> String {
         let name = labelled(asset, (self.decision.meta.len() > 1).then_some(&quorum.group));
-        let loss = match (loss, &asset.consumer) {
-            (None, _) => "",
-            (Some(RestartLoss::OnlyCopyInMemory), None) => ". It uses memory storage and LOSES ITS MESSAGES",
-            (Some(RestartLoss::OnlyCopyInMemory), Some(_)) => {
+        let describe = |loss: &RestartLoss| match loss {
+            RestartLoss::OnlyCopyInMemory if asset.consumer.is_some() => {
                 ". It uses memory storage and LOSES ITS POSITION"
             }
-            (Some(RestartLoss::Interest), _) => {
+            RestartLoss::OnlyCopyInMemory => ". It uses memory storage and LOSES ITS MESSAGES",
+            RestartLoss::Interest => {
                 ". It is an interest stream in memory, so the replica COMES BACK WITH GAPS"
             }
-            (Some(RestartLoss::Redeclared), _) => {
-                ". It LOSES ITS MESSAGES if an application declares it again"
-            }
-            (Some(RestartLoss::EmptyStore), _) => ". It LOSES ITS MESSAGES if its store is not persistent",
+            RestartLoss::Redeclared => ". It LOSES ITS MESSAGES if an application declares it again",
+            RestartLoss::EmptyStore => ". It LOSES ITS MESSAGES if its store is not persistent",
+            RestartLoss::FailingDisk => ". It LOSES ITS LATEST MESSAGES if the failing disk is unmounted",
         };
+        let loss: String = losses.iter().map(describe).collect();
         match asset.replicas {
             1 if quorum.because.is_empty() => format!("{name}: it has only one replica{loss}"),
             2 if quorum.because.is_empty() && !quorum.holds() => {
@@ -204,7 +206,7 @@ impl<'a> StopReport<'a> {
 }
 
 pub(crate) fn refusal_reasons(decision: &GateDecision) -> Vec<String> {
-    let blocking = || decision.blocking.iter().filter(|it| !it.loses_messages);
+    let blocking = || decision.blocking.iter().filter(|it| !it.loses_messages && !it.elects_a_laggard);
     let (single, replicated): (Vec<&AssetQuorum>, Vec<&AssetQuorum>) =
         blocking().filter(|it| !it.quorum.holds()).partition(|it| it.asset.replicas == 1);
     let consumers = replicated.iter().filter(|it| it.asset.consumer.is_some()).count();
@@ -218,11 +220,13 @@ pub(crate) fn refusal_reasons(decision: &GateDecision) -> Vec<String> {
     let with_quorum =
         |has_gap: bool| count(blocking().filter(|it| it.quorum.holds() && it.has_gap == has_gap));
     let reasons = [
-        decision.doomed.first().map(DoomedServer::description),
+        decision.doomed.iter().find(|it| !it.accepted).map(DoomedServer::description),
         decision.broken_routes.first().map(|route| route.description()),
         no_quorum.map(|groups| groups + " would have no quorum"),
         count(single).map(|assets| assets + " would be unavailable"),
         with_quorum(true).map(|assets| assets + " could elect a leader that is missing messages"),
+        count(decision.blocking.iter().filter(|it| it.elects_a_laggard))
+            .map(|assets| assets + " could elect a leader that is behind"),
         with_quorum(false).map(|assets| assets + " would be unable to elect a leader"),
         losses(&decision.blocking, "would"),
         decision.alerts.first().map(|alert| {
@@ -231,6 +235,17 @@ pub(crate) fn refusal_reasons(decision: &GateDecision) -> Vec<String> {
         }),
     ];
     reasons.into_iter().flatten().collect()
+}
+
+/// Returns what an OK would lose because the caller has accepted or ignored it.
+fn accepted_losses(stop: &StopRequest, decision: &GateDecision) -> Option<String> {
+    let assets = decision.interrupted.iter().chain(&decision.ignored);
+    let (in_memory, others): (Vec<_>, Vec<_>) =
+        assets.partition(|it| it.losses.contains(&RestartLoss::OnlyCopyInMemory));
+    let of_assets =
+        [losses(in_memory, if stop.any { "in memory can" } else { "in memory will" }), losses(others, "can")];
+    let all = decision.doomed.iter().map(DoomedServer::description).chain(of_assets.into_iter().flatten());
+    all.reduce(|all, next| format!("{all}, and {next}"))
 }
 
 fn group_names<'a>(groups: impl IntoIterator<Item = &'a RemainingQuorum>) -> String {
@@ -248,6 +263,7 @@ pub(crate) fn topic(kind: EvidenceKind) -> &'static str {
         EvidenceKind::Voters => "Raft voters",
         EvidenceKind::WriteErrors => "write errors",
         EvidenceKind::Watcher => "watcher alerts",
+        EvidenceKind::EarlierLosses => "losses in earlier restarts",
     }
 }
 

@@ -15,6 +15,7 @@ use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Watch, Watching};
 use crate::cluster::{Cluster, LONG, Layout, Node, tested_version};
 use crate::fixtures::BINARY;
+use crate::fixtures::commands::{ADMIN, allowed, eventually};
 
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 
@@ -278,4 +279,33 @@ async fn scaling_advice_moves_the_meta_leader_during_an_upgrade_to_2_15() {
     let config = json!({"name": name, "storage": "memory", "num_replicas": 3});
     app.request_with_retry(&format!("$JS.API.STREAM.UPDATE.{name}"), &config).await.unwrap();
     allows(&cluster, "s2").await;
+}
+
+/// The watcher at the hub has listed the site while it was small, so it expects a list after each restart.
+#[tokio::test]
+async fn site_that_the_watcher_cannot_list_may_restart() {
+    let hub = Node { jetstream: false, ..Node::new("hub", "hub") };
+    let leaf = |name| Node { domain: "edge".into(), leaf_of: Some("hub".into()), ..Node::new(name, "edge") };
+    let nodes = vec![hub, leaf("e1"), leaf("e2"), leaf("e3")];
+    let layout = Layout { nodes, extra: "max_payload: 257KB\n".to_owned(), ..Layout::default() };
+    let mut cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();
+    let (site, app) = (cluster.url("e1"), application(&cluster, &cluster.url("e1")).await);
+    create(&app, json!({"name": "FIRST", "num_replicas": 3}), 1).await;
+    cluster.wait_for_replies("hub", 4).await.unwrap();
+    let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &cluster.url("hub"), &[]).unwrap();
+    let saved = || fs::read_to_string(cluster.dir().join("watcher.state.inventory")).unwrap_or_default();
+    eventually(async || (saved().contains("FIRST"), json!(watcher.log()))).await;
+    let answer = allowed(&site, ADMIN, "e2").await;
+    assert!(!answer["not_checked"].to_string().contains("earlier_losses"), "{answer:#}");
+
+    for number in 0..6 {
+        create(&app, json!({"name": format!("MORE_{number}"), "num_replicas": 3}), 1).await;
+    }
+    restart(&mut cluster, "e3", |_| ()).await;
+    let answer = allowed(&site, ADMIN, "e2").await;
+    let missing = answer["not_checked"].to_string();
+    assert!(
+        answer["watcher_heard"] == true && missing.contains("cannot list the streams of e1, e2"),
+        "{answer:#}"
+    );
 }

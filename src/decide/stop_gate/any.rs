@@ -38,7 +38,7 @@ pub(super) fn report(stop: &StopRequest, group: &Name, decision: &GateDecision) 
             .unknown
             .iter()
             .cloned()
-            .chain(decision.doomed.iter().map(DoomedServer::description))
+            .chain(decision.doomed.iter().filter(|it| !it.accepted).map(DoomedServer::description))
             .chain(meta)
             .chain(broken_routes)
             .chain(alerts)

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::decision::{AssetQuorum, EvidenceKind, GateDecision};
 use super::members::{RemainingQuorum, absence, is_out};
 use super::restart_loss::emptied_server;
+use super::restart_order::{could_elect_a_laggard, first_to_restart, is_down_at_limit, shortfalls};
 use super::snapshots::GroupSnapshots;
 use super::stopped_streams::stopped_streams;
 use super::{KnownGaps, REPLICATED, RestartLoss, StopRequest, Upgrade};
@@ -19,7 +20,6 @@ use crate::message::AffectedAsset;
 use crate::observe::asset_snapshot::{RaftzSupport, UnlistedStreamHealth};
 use crate::observe::replication::{self, Change, JudgedAsset, JudgedReplica, ReplicaState, quorum};
 use crate::observe::view::GroupView;
-use crate::observe::wire::version::drops_logged_messages_when_full;
 
 /// If the remaining replicas of a new stream are more than this many messages behind, the stream is still
 /// being filled, for example from a backup or by a mirror.
@@ -61,6 +61,9 @@ struct AssetEvidence<'a> {
     snapshots: &'a GroupSnapshots,
     /// Whether another server has come back with an emptied store.
     doubts_store: bool,
+    /// The servers whose disk is read-only or reports I/O errors.
+    failing_disks: &'a BTreeSet<PeerId>,
+    first_to_restart: &'a BTreeSet<PeerId>,
 }
 
 impl AssetDecision {
@@ -71,9 +74,20 @@ impl AssetDecision {
         snapshots: &GroupSnapshots,
     ) -> Self {
         let emptied_server = emptied_server(group, snapshots, &stopping);
-        let evidence = AssetEvidence { group, snapshots, doubts_store: emptied_server.is_some() };
-        let mut decision =
-            GateDecision { upgrade: Upgrade::of(group), emptied_server, ..GateDecision::default() };
+        let servers = snapshots.earlier.servers.keys().copied();
+        let failing_disks =
+            &servers.filter(|peer| snapshots.earlier.faults.has_failing_disk(*peer)).collect();
+        let (doubts_store, first_to_restart) =
+            (emptied_server.is_some(), &first_to_restart(group, snapshots));
+        let evidence = AssetEvidence { group, snapshots, doubts_store, failing_disks, first_to_restart };
+        let first: BTreeSet<String> = first_to_restart.iter().map(|peer| group.label_of(*peer)).collect();
+        let mut decision = GateDecision {
+            upgrade: Upgrade::of(group),
+            emptied_server,
+            first_to_restart: first.into_iter().collect(),
+            ..GateDecision::default()
+        };
+        let mut trailing = BTreeSet::new();
         let (mut uncounted, mut new_streams, mut gaps) = (BTreeSet::new(), 0, KnownGaps::default());
         let mut cannot_write: BTreeSet<PeerId> =
             stopping.iter().copied().filter(|peer| snapshots.cannot_write(*peer).is_some()).collect();
@@ -89,6 +103,7 @@ impl AssetDecision {
             let remaining = RemainingReplicas::of(&asset, evidence, stop, &stopping, accepts_difference);
             let is_ignored = is_among(asset.key, &ignored);
             let counts = remaining.is_touched && !is_ignored;
+            trailing.extend(remaining.laggards.iter().filter(|peer| first_to_restart.contains(peer)));
             new_streams += u64::from(counts && asset.change == Some(Change::Created));
             let list = remaining.list(stop).filter(|_| !stopped.contains_key(asset.key));
             if let Some(difference) = asset.comparison.difference.filter(|_| counts).map(describe_difference)
@@ -99,15 +114,23 @@ impl AssetDecision {
             }
             match list {
                 Some(list) => list.of(&mut decision, is_ignored).push(remaining.describe(evidence)),
-                None => uncounted.extend((counts && asset.change.is_none()).then_some(asset.uncounted)),
+                None => {
+                    uncounted.extend((counts && asset.change.is_none()).then_some(asset.uncounted));
+                    // The asset stays available, but its accepted loss must be reported.
+                    let has_loss = !remaining.restart_losses.is_empty() && !stopped.contains_key(asset.key);
+                    decision.interrupted.extend(has_loss.then(|| remaining.describe(evidence)));
+                }
             }
         }
         for (key, stream) in stopped {
             DecisionList::Blocking.of(&mut decision, is_among(&key, &ignored)).push(stream);
         }
-        decision
-            .notes
-            .extend(cannot_write.intersection(&stopping).map(|peer| copy_first(&group.label_of(*peer))));
+        // A refusal for a failing disk comes with its own advice.
+        if !decision.blocking.iter().any(|it| it.losses.contains(&RestartLoss::FailingDisk)) {
+            let broken = cannot_write.intersection(&stopping);
+            decision.notes.extend(broken.map(|peer| copy_first(&group.label_of(*peer))));
+        }
+        decision.notes.extend(trailing.into_iter().map(|peer| least_behind(&group.label_of(peer))));
         let listed = snapshots.earlier.began;
         let failure = snapshots.failures().next();
         decision.record(EvidenceKind::Replicas, failure.map_or(Ok(listed), |why| Err(why.clone())));
@@ -141,6 +164,13 @@ fn copy_first(server: &str) -> String {
     )
 }
 
+fn least_behind(server: &str) -> String {
+    format!(
+        "every full server is behind in some stream, and {server} by the fewest messages. Consumers can skip these \
+         once it is elected. See `metawatch explain SERVER_019`"
+    )
+}
+
 fn is_complete(asset: &JudgedAsset<'_>, own: &JudgedReplica) -> bool {
     let is_idle = [ReplicaState::Leaderless, ReplicaState::Full].contains(&own.state);
     (own.state == ReplicaState::InSync || (is_idle && !own.has_earlier_position))
@@ -149,12 +179,6 @@ fn is_complete(asset: &JudgedAsset<'_>, own: &JudgedReplica) -> bool {
 
 fn is_full(own: &JudgedReplica) -> bool {
     own.state == ReplicaState::Full
-}
-
-/// Whether the storage limit has cost the asset its quorum. A replica that is behind then can't catch up until a
-/// full one restarts.
-fn is_down_at_limit(asset: &JudgedAsset<'_>) -> bool {
-    asset.replicas.values().filter(|own| !is_full(own)).count() < quorum(asset.replicas.len())
 }
 
 /// Whether every stopping replica is unable to store messages, and the asset has no other kind of fault. A
@@ -177,8 +201,7 @@ fn is_a_repair(
         return false;
     }
     // On older servers, a replica that is behind leads only at times, so `--wait` would find a moment in between.
-    let mut loads = asset.replicas.keys().filter_map(|peer| group.peer(*peer)?.load.as_ref());
-    let could_be_elected = loads.any(|load| drops_logged_messages_when_full(load.version.as_str()));
+    let could_be_elected = could_elect_a_laggard(asset, group);
     let is_stalled =
         !asset.log_in_memory && going.clone().all(is_full) && is_down_at_limit(asset) && !could_be_elected;
     // An empty replica has probably lost its disk, and the next server would too. One that leads would get its
@@ -216,7 +239,12 @@ struct RemainingReplicas<'a> {
     /// A stopping server that persistently has more messages than every remaining in-sync replica, unless nobody
     /// needs them.
     fullest: Option<PeerId>,
-    loss_at_start: Option<RestartLoss>,
+    /// The losses that don't depend on the states of the remaining replicas.
+    restart_losses: Vec<RestartLoss>,
+    /// The stopping servers that are full and behind, and whose restart could make them the leader.
+    laggards: Vec<PeerId>,
+    /// Whether another server should restart before these.
+    elects_a_laggard: bool,
     /// The higher last sequence that a watcher has seen. It will page once it has confirmed the loss.
     fallen_from: Option<u64>,
 }
@@ -279,6 +307,12 @@ impl<'a> RemainingReplicas<'a> {
         // With more servers than replicas, every full server could otherwise be refused for another one's stream.
         let is_repair_elsewhere =
             going.is_empty() && stopping.iter().all(is_at_limit) && is_only_down_at_limit(asset, &staying);
+        let mut restart_losses =
+            RestartLoss::at_start(stop, asset, evidence.group, &going, evidence.doubts_store);
+        restart_losses.extend(RestartLoss::at_unmount(asset, &going, evidence.failing_disks));
+        let laggards = shortfalls(asset, evidence.group).into_iter().filter(|(_, messages)| *messages > 0);
+        let laggards: Vec<_> =
+            laggards.map(|(peer, _)| peer).filter(|peer| stopping.contains(peer)).collect();
         Self {
             asset,
             is_touched: !going.is_empty(),
@@ -291,16 +325,19 @@ impl<'a> RemainingReplicas<'a> {
                 || is_a_repair(asset, evidence.group, &going, &staying, is_at_stake),
             stops_only_replicas_with_gaps,
             fullest,
-            loss_at_start: RestartLoss::at_start(stop, asset, evidence.group, &going, evidence.doubts_store),
+            restart_losses,
+            elects_a_laggard: laggards.iter().any(|peer| !evidence.first_to_restart.contains(peer)),
+            laggards,
             fallen_from: evidence.snapshots.inventory.as_ref().and_then(|it| it.fallen_from(asset)),
             staying,
         }
     }
 
     fn list(&self, stop: &StopRequest) -> Option<DecisionList> {
+        let has_loss = !self.restart_losses.is_empty();
         match self.list_by_states(stop) {
             Some(DecisionList::Blocking) => Some(DecisionList::Blocking),
-            _ if self.loss_at_start.is_some() => Some(DecisionList::Blocking),
+            _ if self.elects_a_laggard || (has_loss && stop.keep_messages) => Some(DecisionList::Blocking),
             _ if self.fallen_from.is_some() => Some(DecisionList::Changing),
             // A file stream accepts no writes while it is interrupted, so its fullest replica returns as it was.
             Some(DecisionList::Interrupted) if !self.asset.in_memory => Some(DecisionList::Interrupted),
@@ -374,14 +411,24 @@ impl<'a> RemainingReplicas<'a> {
         let because: BTreeSet<String> = flawed.map(|(peer, own)| self.why(evidence, *peer, own)).collect();
         let membership = describe_membership(members, size - members, asset.voters - members);
         let fallen = self.fallen_from.map(|earlier| describe_fall(earlier, asset.sequence));
-        let because = because.into_iter().chain(membership).chain(fallen).collect();
-        let loss = loses_messages.then_some(RestartLoss::OnlyCopyInMemory).or(self.loss_at_start);
+        let laggards = self.laggards.iter().map(|peer| {
+            let (name, sequence) = (evidence.group.label_of(*peer), asset.replicas[peer].sequence);
+            format!("{name} is at sequence {sequence} of {}, and could be elected", asset.sequence)
+        });
+        let because = laggards.chain(because).chain(membership).chain(fallen).collect();
+        let in_memory = loses_messages.then_some(RestartLoss::OnlyCopyInMemory);
+        let losses: Vec<_> = in_memory.into_iter().chain(self.restart_losses.iter().copied()).collect();
+        let lacks_account = |peer| {
+            evidence.snapshots.later.servers.get(&peer).is_some_and(|it| it.lacks_account_of(asset.key))
+        };
         let online = asset.members(|state| state != ReplicaState::Offline).count();
         AssetQuorum {
             asset: AffectedAsset::new(asset.key, &evidence.snapshots.earlier.accounts, size, online),
             quorum: RemainingQuorum { group: evidence.group.key.clone(), in_sync, needed, because },
-            loses_messages: loss.is_some(),
-            loss,
+            loses_messages: !losses.is_empty(),
+            losses,
+            elects_a_laggard: self.elects_a_laggard,
+            lacks_account: asset.members(|state| state == ReplicaState::Missing).any(lacks_account),
             is_scaling: members != size || asset.change == Some(Change::Members),
             has_gap: asset.members(|state| state == ReplicaState::Gap).next().is_some(),
             may_have_holes: self.fullest.is_some(),

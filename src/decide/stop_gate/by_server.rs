@@ -94,12 +94,12 @@ impl ServerStop {
 
     /// Returns the streams that the server's version of nats-server can empty when it starts.
     pub(crate) fn emptied_by_version(&self) -> impl Iterator<Item = &AssetQuorum> {
-        self.decision.blocking.iter().filter(|it| it.loss == Some(RestartLoss::Redeclared))
+        self.decision.blocking.iter().filter(|it| it.losses.contains(&RestartLoss::Redeclared))
     }
 
     /// A running server that sent no list counts as offline, but probably has another copy.
     fn is_emptied(&self, it: &AssetQuorum) -> bool {
-        it.loss == Some(RestartLoss::OnlyCopyInMemory)
+        it.losses.contains(&RestartLoss::OnlyCopyInMemory)
             && (it.asset.replicas == 1 || self.decision.has_checked(EvidenceKind::Replicas))
     }
 }
@@ -122,7 +122,7 @@ fn interest_streams(
     group: &GroupView,
     snapshots: &GroupSnapshots,
 ) -> [Vec<AffectedAsset>; 2] {
-    let refused = decision.blocking.iter().filter(|it| it.loss == Some(RestartLoss::Interest));
+    let refused = decision.blocking.iter().filter(|it| it.losses.contains(&RestartLoss::Interest));
     let refused: BTreeSet<(&str, &str)> = refused.map(|it| (&*it.asset.account, &*it.asset.stream)).collect();
     let mut loads = members(group).filter_map(|peer| peer.load.as_ref());
     let sources_miss = loads.any(|load| sources_miss_interest_messages(load.version.as_str()));

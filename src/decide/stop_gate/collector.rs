@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::assets::AssetDecision;
 use super::decision::LAST_POLL_AGE_MAX;
+use super::descriptors::DescriptorEvidence;
 use super::evidence::{GateEvidence, WatcherResponse};
 use super::members::{has_announced_its_stop, may_miss_a_distant_peer, members, meta_quorum};
 use super::routes::{RouteEvidence, RouteState, heartbeat_request, pairs};
@@ -118,6 +119,7 @@ pub(crate) struct Polls {
     history: History,
     view: Option<ClusterView>,
     routes: RouteEvidence,
+    descriptors: DescriptorEvidence,
     /// The JetStream domains whose servers are also asked for their routes in each poll.
     domains: BTreeSet<Name>,
     /// The minimum time that the next poll waits for servers that missed the previous poll.
@@ -138,6 +140,7 @@ impl Polls {
         if self.is_closing {
             self.routes.add_epoch(epoch);
         }
+        self.descriptors.add_epoch(epoch);
         self.view = Some(view::merge(epoch, &mut self.history, &Rules::default()));
     }
 
@@ -252,6 +255,7 @@ impl EvidenceCollector {
             snapshots,
             assets,
             routes: polls.routes,
+            descriptors: polls.descriptors,
             watcher,
             lacks_inventory,
             standalone,
@@ -369,7 +373,7 @@ impl EvidenceCollector {
                 let may_pass = |it: &AssetDecision| {
                     it.decision.blocking.is_empty() && meta_quorum(group, &it.stopping).holds()
                 };
-                if stop.keep_messages && alternatives.iter().all(may_pass) {
+                if alternatives.iter().all(may_pass) {
                     alternatives.iter().for_each(|it| self.standalone.look_for(group, &it.stopping));
                 }
                 self.assets.insert((stop.clone(), group.key.clone()), alternatives);

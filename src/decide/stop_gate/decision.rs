@@ -38,13 +38,14 @@ pub(crate) struct GateDecision {
     pub(crate) broken_routes: Vec<BrokenRoute>,
     /// A running watcher's alerts that block the stop.
     pub(crate) alerts: Vec<OpenAlert>,
-    /// The servers that can delete their streams when they start again; absent if there are none.
+    /// The servers that can delete their streams when they start again; absent if there are none. They block the
+    /// stop unless their loss is `accepted`.
     #[serde(rename = "would_delete_streams", skip_serializing_if = "Vec::is_empty")]
     pub(crate) doomed: Vec<DoomedServer>,
     /// The streams and consumers that block the stop.
     pub(crate) blocking: Vec<AssetQuorum>,
     /// The streams and consumers that would be unavailable during the stop but don't block it, such as R1
-    /// and R2 streams. With `--keep-messages=false`, these can have `loses_messages` too.
+    /// and R2 streams. With `--keep-messages=false`, this also lists all those whose loss was accepted.
     pub(crate) interrupted: Vec<AssetQuorum>,
     /// The streams and consumers on the stopping servers that cannot be evaluated because they are being
     /// scaled, moved or restored, because their last sequence has fallen, or because their replica with the
@@ -81,6 +82,9 @@ pub(crate) struct GateDecision {
     /// The server behind [`RestartLoss::EmptyStore`].
     #[serde(skip)]
     pub(crate) emptied_server: Option<String>,
+    /// The full servers to restart first, if the restart of another one could elect a replica that is behind.
+    #[serde(skip)]
+    pub(crate) first_to_restart: Vec<String>,
     /// The shortened server names for display. Empty if a server was not found, so that the suggested names
     /// are printed in full.
     #[serde(skip)]
@@ -96,9 +100,15 @@ pub(crate) struct AssetQuorum {
     pub(crate) quorum: RemainingQuorum,
     /// Whether a stream would lose messages or its sequence, or a consumer would lose its position.
     pub(crate) loses_messages: bool,
-    /// How the asset would lose them.
+    /// The ways in which it would lose them; absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) losses: Vec<RestartLoss>,
+    /// Whether a stopping replica is behind, and could be elected once its server has room again.
     #[serde(skip)]
-    pub(crate) loss: Option<RestartLoss>,
+    pub(crate) elects_a_laggard: bool,
+    /// Whether a server has no JetStream for the asset's account.
+    #[serde(skip)]
+    pub(crate) lacks_account: bool,
     /// Whether the asset has fewer or more replicas than it should.
     #[serde(skip)]
     pub(crate) is_scaling: bool,
@@ -141,6 +151,8 @@ pub(crate) enum EvidenceKind {
     WriteErrors,
     /// The alerts of a running watcher.
     Watcher,
+    /// Whether an earlier restart has lost messages. It is listed only if a watcher cannot list a server's streams.
+    EarlierLosses,
 }
 
 /// Evidence that was used.
@@ -188,7 +200,7 @@ impl GateDecision {
 
     pub(super) fn is_refused(&self) -> bool {
         let objects = !self.blocking.is_empty() || !self.alerts.is_empty() || !self.broken_routes.is_empty();
-        objects || !self.doomed.is_empty() || !self.meta.iter().all(RemainingQuorum::holds)
+        objects || self.doomed.iter().any(|it| !it.accepted) || !self.meta.iter().all(RemainingQuorum::holds)
     }
 
     pub(crate) fn has_checked(&self, kind: EvidenceKind) -> bool {
@@ -227,6 +239,7 @@ impl GateDecision {
         extend(&mut self.doomed, other.doomed, |it| it.server.clone());
         self.upgrade = self.upgrade.take().max(other.upgrade);
         self.emptied_server = self.emptied_server.take().or(other.emptied_server);
+        extend(&mut self.first_to_restart, other.first_to_restart, String::clone);
         extend(&mut self.unknown, other.unknown, String::clone);
         extend(&mut self.notes, other.notes, String::clone);
         extend(&mut self.diverged, other.diverged, |it| identity(&it.group, &it.asset));

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::assets::AssetDecision;
 use super::decision::{BrokenRoute, EvidenceKind, GateDecision, Safety};
+use super::descriptors::DescriptorEvidence;
 use super::members::{RemainingQuorum, has_stopped_following, is_out, members, meta_quorum};
 use super::routes::{RouteEvidence, RouteState, pairs};
 use super::snapshots::GroupSnapshots;
-use super::{DoomedServer, KnownGaps, REPLICATED, StandaloneServers, StopRequest, any};
+use super::{DeletionCause, DoomedServer, KnownGaps, REPLICATED, StandaloneServers, StopRequest, any};
 use crate::base::name::{Name, PeerId, ShortNames, join_some, printable};
 use crate::base::stamp::Stamp;
 use crate::decide::lost_data::describe_doubt;
@@ -55,6 +56,7 @@ pub(crate) struct GateEvidence {
     /// each peer.
     pub(super) assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
     pub(super) routes: RouteEvidence,
+    pub(super) descriptors: DescriptorEvidence,
     pub(super) watcher: WatcherResponse,
     /// Whether a watcher keeps an inventory, but did not send it.
     pub(super) lacks_inventory: bool,
@@ -172,7 +174,9 @@ impl GateEvidence {
             decision.merge(own);
         }
         let removed = DoomedServer::removed(stop, &self.last, last, self.watcher.report());
-        decision.may_not_stop.extend(removed.iter().filter(|_| stop.any).map(|it| it.server.clone()));
+        decision
+            .may_not_stop
+            .extend(removed.iter().filter(|it| stop.any && !it.accepted).map(|it| it.server.clone()));
         decision.doomed.extend(removed);
         decision
     }
@@ -194,14 +198,12 @@ impl GroupStop<'_> {
         decision.unknown.extend(self.blind_spots(stop.strict));
         decision.record(EvidenceKind::Servers, Ok(self.evidence.last.epoch.opened));
         self.judge_routes(&mut decision);
-        let standalone = self
-            .stopping
-            .iter()
-            .filter(|peer| stop.keep_messages && self.evidence.standalone.has_streams(**peer));
-        decision.doomed.extend(
-            standalone.map(|peer| DoomedServer { server: self.last.label_of(*peer), removed: false }),
-        );
+        decision.doomed.extend(self.stopping.iter().filter_map(|peer| {
+            Some(DoomedServer::new(self.last.label_of(*peer), self.deletion_cause(*peer)?, stop))
+        }));
         self.judge_watcher_alerts(&mut decision);
+        self.judge_descriptors(&mut decision);
+        self.note_skipped_lists(&mut decision);
         if !decision.is_refused() && !self.stops_only_broken_servers() {
             decision.unknown.extend(self.watcher_doubt());
         }
@@ -233,6 +235,55 @@ impl GroupStop<'_> {
             left.because.push(if leads { format!("its leader {why}") } else { why });
         }
         left
+    }
+
+    fn deletion_cause(&self, peer: PeerId) -> Option<DeletionCause> {
+        let GateEvidence { standalone, descriptors, .. } = self.evidence;
+        let lacks_snapshot = || {
+            descriptors
+                .may_lack_meta_snapshot(self.last.peer(peer)?, self.snapshots)
+                .then_some(DeletionCause::NoMetaSnapshot)
+        };
+        standalone.has_streams(peer).then_some(DeletionCause::Standalone).or_else(lacks_snapshot)
+    }
+
+    /// A remaining server without descriptors was counted in the quorums, but would fail in the elections that the stop
+    /// causes.
+    fn judge_descriptors(&self, decision: &mut GateDecision) {
+        let descriptors = &self.evidence.descriptors;
+        if descriptors.is_inconclusive() {
+            let why =
+                "no server reports its memory use, which would show whether it has file descriptors left";
+            decision.record(EvidenceKind::WriteErrors, Err(why.to_owned()));
+        }
+        let is_counted = |peer: &&PeerView| {
+            !self.stopping.contains(&peer.id)
+                && !is_out(peer)
+                && self.snapshots.cannot_write(peer.id).is_none()
+        };
+        if !decision.is_refused() {
+            let exhausted =
+                members(self.last).filter(is_counted).filter(|peer| descriptors.has_none_left(peer));
+            decision.unknown.extend(exhausted.map(|peer| {
+                format!(
+                    "{} seems to have run out of file descriptors, and then cannot vote. See `metawatch explain open-files`",
+                    peer.label()
+                )
+            }));
+        }
+    }
+
+    fn note_skipped_lists(&self, decision: &mut GateDecision) {
+        let Some(inventory) = self.snapshots.inventory.as_ref().filter(|it| !it.skipped.is_empty()) else {
+            return;
+        };
+        let why = format!(
+            "the watcher cannot list the streams of {}, because a reply above max_payload would close a leaf node connection",
+            join_some(
+                inventory.skipped.iter().map(|peer| self.last.label_of(*peer)).collect::<BTreeSet<_>>()
+            )
+        );
+        decision.record(EvidenceKind::EarlierLosses, Err(why));
     }
 
     /// Whether every stopping server is running but already counts in no quorum, so that the stop costs the

@@ -1,5 +1,5 @@
-//! Servers that hold streams outside the meta group. They appear in no list of replicas, and delete those streams when
-//! they start again and join the group.
+//! Servers that delete their streams when they start again. Most of them hold these streams outside the meta group, so
+//! they appear in no list of replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,16 +18,37 @@ use crate::observe::view::{Answer, ClusterView, GroupView, Part, ServerView};
 pub(crate) struct DoomedServer {
     /// The name of the server.
     pub(crate) server: String,
-    /// Whether it was removed from the meta group. Otherwise it is a peer that runs without its `cluster` block.
-    pub(crate) removed: bool,
+    /// Why it can delete its streams.
+    pub(crate) cause: DeletionCause,
+    /// Whether it was removed from the meta group.
+    removed: bool,
+    /// Whether `--keep-messages=false` has accepted the loss, so that it doesn't block the stop.
+    pub(crate) accepted: bool,
+}
+
+/// Why a server can delete its streams when it starts again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(transform = crate::base::allow_later_values)]
+pub(crate) enum DeletionCause {
+    /// It was removed from the meta group.
+    Removed,
+    /// It is a peer that runs without its `cluster` block.
+    Standalone,
+    /// It may have deleted its meta snapshot when it ran out of file descriptors.
+    NoMetaSnapshot,
 }
 
 impl DoomedServer {
+    pub(crate) fn new(server: String, cause: DeletionCause, stop: &StopRequest) -> Self {
+        Self { server, cause, removed: cause == DeletionCause::Removed, accepted: !stop.keep_messages }
+    }
+
     pub(crate) fn description(&self) -> String {
-        let why = if self.removed {
-            "was removed from the meta group"
-        } else {
-            "is running without its `cluster` block"
+        let why = match self.cause {
+            DeletionCause::Removed => "was removed from the meta group",
+            DeletionCause::Standalone => "is running without its `cluster` block",
+            DeletionCause::NoMetaSnapshot => "may have lost its meta snapshot for lack of file descriptors",
         };
         format!("{} {why}, and can delete its streams when it starts again", self.server)
     }
@@ -53,8 +74,10 @@ impl DoomedServer {
                 && (!stop.any || group.clusters.contains(&server.cluster))
                 && !view.groups.iter().any(is_peer)
         };
-        let removed = view.servers.iter().filter(|_| has_list && stop.keep_messages).filter(was_removed);
-        removed.map(|it| Self { server: printable(it.name.as_str()).into_owned(), removed: true }).collect()
+        let removed = view.servers.iter().filter(|_| has_list).filter(was_removed);
+        removed
+            .map(|it| Self::new(printable(it.name.as_str()).into_owned(), DeletionCause::Removed, stop))
+            .collect()
     }
 }
 

@@ -44,7 +44,8 @@ pub(super) fn stopped_streams<'a>(
                 needed: quorum(members.len()),
                 because,
             };
-            let (loses_messages, loss, is_scaling, has_gap, may_have_holes) = Default::default();
+            let (loses_messages, losses, elects_a_laggard, is_scaling, has_gap, may_have_holes) =
+                Default::default();
             let broken = true;
             (
                 key,
@@ -52,7 +53,9 @@ pub(super) fn stopped_streams<'a>(
                     asset,
                     quorum,
                     loses_messages,
-                    loss,
+                    losses,
+                    elects_a_laggard,
+                    lacks_account: is_disabled,
                     is_scaling,
                     broken,
                     has_gap,

@@ -1,3 +1,4 @@
+mod broken_servers;
 mod losses;
 
 use proptest::prelude::*;
@@ -10,6 +11,7 @@ use crate::base::rules::Rules;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{ApiReply, AssetListReply, AssetSnapshot, TargetServer};
 use crate::observe::view::{self, History};
+use crate::present::stop_report::StopReport;
 
 fn stop(servers: &[u8]) -> StopRequest {
     StopRequest {
@@ -20,6 +22,25 @@ fn stop(servers: &[u8]) -> StopRequest {
 
 fn accepting_loss(servers: &[u8]) -> StopRequest {
     StopRequest { keep_messages: false, ..stop(servers) }
+}
+
+fn text(cluster: &FakeCluster, stop: &StopRequest) -> String {
+    StopReport::new(stop, &ask(cluster, stop)).text()
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+}
+
+fn any() -> StopRequest {
+    StopRequest { any: true, ..StopRequest::default() }
+}
+
+fn in_files(assets: &[(&str, &[u8])]) -> FakeCluster {
+    let mut cluster = FakeCluster::new(3, assets);
+    assets.iter().for_each(|(name, _)| cluster.change_all(name, "/config/storage", "file"));
+    cluster
 }
 
 fn look(cluster: &mut FakeCluster, history: &mut History) -> ClusterView {
@@ -106,9 +127,7 @@ fn losing_memory_consumer_position_blocks_stop() {
         cluster.change(1, "S", "/consumer_detail/0/config/mem_storage", mem_storage);
         let keeping = ask(&cluster, &stop(&[1]));
         assert_eq!(keeping.safety(), if is_lost { Unsafe } else { Safe }, "{storage}");
-        let text =
-            crate::present::stop_report::StopReport::new(&stop(&[1]), &ask(&cluster, &accepting_loss(&[1])))
-                .text();
+        let text = StopReport::new(&stop(&[1]), &ask(&cluster, &accepting_loss(&[1]))).text();
         let says_so = text.starts_with("OK to stop s1, but 1 consumer in memory will lose its position\n");
         assert_eq!(says_so, is_lost, "{text}");
     }
@@ -372,7 +391,7 @@ fn strict_mode_says_r1_stream_would_be_unavailable() {
     let mut cluster = FakeCluster::new(3, &[("ONE", &[2]), ("TWO", &[1, 2])]);
     cluster.change_all("ONE", "/config/storage", "file");
     let strict = StopRequest { strict: true, ..stop(&[2]) };
-    let text = crate::present::stop_report::StopReport::new(&strict, &ask(&cluster, &strict)).text();
+    let text = StopReport::new(&strict, &ask(&cluster, &strict)).text();
     assert_eq!(
         text.lines().next(),
         Some("NOT OK to stop s2: 1 stream would have no quorum; 1 stream would be unavailable")
@@ -392,7 +411,7 @@ fn ok_to_stop_any_mentions_unreachable_meta_group() {
     let report = r#"{"alerts": [], "groups": [{"name": "edge", "domain": "edge", "answering": 0}]}"#;
     evidence.watcher =
         WatcherResponse::Received { report: serde_json::from_str(report).unwrap(), asked: cluster.now };
-    let text = crate::present::stop_report::StopReport::new(&any, &evidence.decision(&any)).text();
+    let text = StopReport::new(&any, &evidence.decision(&any)).text();
     assert!(
         text.starts_with("OK to stop any one server in meta group default (meta group edge is unreachable"),
         "{text}"

@@ -4,7 +4,7 @@ use super::CostKind::*;
 use super::text::section;
 use super::*;
 use crate::decide::stop_gate::fixture::{answer, ask, gather};
-use crate::decide::stop_gate::{DoomedServer, GateRequest};
+use crate::decide::stop_gate::{DoomedServer, GateRequest, StopRequest};
 use crate::doctor::DoctorReport;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::present::runbook::entries;
@@ -117,8 +117,12 @@ fn cure_of_a_refusal_follows_its_cause() {
     cluster.changes.clear();
     cluster.change(3, "ORDERS", "", json!(null));
     assert_eq!(on(&cost_of(&cluster), "s2"), [(Refused, "META_107", "ORDERS".to_owned())]);
-    for (removed, topic) in [(true, "rejoin"), (false, "standalone")] {
-        let doomed = vec![DoomedServer { server: "s4".to_owned(), removed }];
+    for (cause, topic) in [
+        (DeletionCause::Removed, "rejoin"),
+        (DeletionCause::Standalone, "standalone"),
+        (DeletionCause::NoMetaSnapshot, "open-files"),
+    ] {
+        let doomed = vec![DoomedServer::new("s4".to_owned(), cause, &StopRequest::default())];
         assert_eq!(cure(&GateDecision { doomed, ..GateDecision::default() }), topic);
         assert!(entries().any(|entry| entry.code == topic));
     }

@@ -3,7 +3,7 @@
 use crate::base::code;
 use crate::decide::advice::{shell_quoted, single_quoted};
 use crate::decide::stop_gate::{
-    AssetQuorum, DoomedServer, GateDecision, RestartLoss, Safety, StopRequest, Upgrade,
+    AssetQuorum, DeletionCause, DoomedServer, GateDecision, RestartLoss, Safety, StopRequest, Upgrade,
 };
 use crate::observe::inventory::LOSS_SHOWN;
 use crate::observe::wire::version::REDECLARED_FIX;
@@ -14,7 +14,9 @@ const NAMED_MAX: usize = 5;
 /// Returns one paragraph for each kind of obstacle.
 pub(super) fn all(stop: &StopRequest, decision: &GateDecision) -> impl Iterator<Item = String> {
     let blocking = || decision.blocking.iter().filter(|_| decision.safety() == Safety::Unsafe);
-    let loses = |wanted| blocking().any(|it| it.loss == Some(wanted) && it.quorum.because.is_empty());
+    let loses = |wanted| blocking().any(|it| it.losses.contains(&wanted) && it.quorum.because.is_empty());
+    let has_failing_disk = |it: &AssetQuorum| it.losses.contains(&RestartLoss::FailingDisk);
+    let must_wait = blocking().any(|it| it.elects_a_laggard);
     let stalled = stalled_scaling(decision);
     let repair = if blocking().any(|it| it.has_gap) {
         Some(
@@ -22,14 +24,27 @@ pub(super) fn all(stop: &StopRequest, decision: &GateDecision) -> impl Iterator<
              stream with --ignore 'ACCOUNT/STREAM', those MESSAGES CAN BE LOST, and consumers can skip them.",
         )
     } else {
-        blocking().any(|it| it.broken && !(it.is_scaling && stalled.is_some())).then_some(
+        let has_own_step = |it: &AssetQuorum| {
+            (it.is_scaling && stalled.is_some())
+                || it.lacks_account
+                || it.elects_a_laggard
+                || has_failing_disk(it)
+        };
+        blocking().any(|it| it.broken && !has_own_step(it)).then_some(
             "Waiting may not fix this. See `metawatch explain META_107`. You can skip a stream with --ignore \
              'ACCOUNT[/STREAM]', but it may then lose its quorum or its messages.",
         )
     };
     let interest = "Switch the interest streams to limits retention until you are done. See `metawatch explain interest`.";
+    let copy = "A disk is read-only or failing, so copy its store while the server is still running. Then ask again with \
+                --ignore for the streams that you have saved. Follow `metawatch explain write-error`.";
+    let account = "If you deleted the account or disabled its JetStream on purpose, purge its streams. Otherwise enable its \
+                   JetStream again. See `metawatch explain account` for both.";
     let steps = [
         decision.doomed.first().map(save_streams),
+        blocking().any(has_failing_disk).then(|| copy.to_owned()),
+        blocking().any(|it| it.lacks_account).then(|| account.to_owned()),
+        must_wait.then(|| restart_first(&decision.first_to_restart)),
         repair.map(str::to_owned),
         stalled,
         loses(RestartLoss::OnlyCopyInMemory).then(|| scale_up(decision.upgrade.as_ref())),
@@ -42,14 +57,26 @@ pub(super) fn all(stop: &StopRequest, decision: &GateDecision) -> impl Iterator<
     steps.into_iter().flatten()
 }
 
-fn save_streams(DoomedServer { server, removed }: &DoomedServer) -> String {
-    if *removed {
-        format!("Don't restart or reload {server} with its old store. Follow `metawatch explain rejoin`.")
-    } else {
-        format!(
+fn save_streams(DoomedServer { server, cause, .. }: &DoomedServer) -> String {
+    match cause {
+        DeletionCause::Removed => {
+            format!("Don't restart or reload {server} with its old store. Follow `metawatch explain rejoin`.")
+        }
+        DeletionCause::Standalone => format!(
             "Save the streams of {server} before you correct its configuration. Follow `metawatch explain standalone`."
-        )
+        ),
+        DeletionCause::NoMetaSnapshot => format!(
+            "Let {server} write a new meta snapshot before you restart it. Follow `metawatch explain open-files`."
+        ),
     }
+}
+
+fn restart_first(servers: &[String]) -> String {
+    format!(
+        "Restart {} first. Before nats-server 2.12, the first full server that gets more room is elected even if it is \
+         behind, and consumers then skip messages.",
+        servers.join(" or ")
+    )
 }
 
 fn after_a_loss() -> String {

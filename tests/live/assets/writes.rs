@@ -208,3 +208,56 @@ async fn warns_when_server_at_max_connections() {
     assert_eq!(event["severity"], "warning");
     assert!(event["description"].to_string().contains("maximum connections"), "{event:#}");
 }
+
+async fn limit_descriptors(cluster: &mut Cluster, server: &str, limit: u32) -> Option<()> {
+    let words = [format!("--pid={}", cluster.pid(server).unwrap()), format!("--nofile={limit}:")];
+    assert!(Command::new("prlimit").args(words).status().await.ok()?.success());
+    Some(())
+}
+
+/// The server has no write error yet, because it opens no file until the next election.
+#[tokio::test]
+async fn server_without_descriptors_blocks_other_stops() {
+    for (version, own_code) in [("2.15.1", 0), ("2.12.8", 2)] {
+        let (mut cluster, ..) = with_a_stream(Layout::cluster(3).version(Some(version))).await;
+        let url = cluster.url("s1");
+        allowed(&url, ADMIN, "--any").await;
+        if limit_descriptors(&mut cluster, "s3", 3).await.is_none() {
+            return skipped("failed writes, because there is no prlimit");
+        }
+        let (code, answer) = run_json(&url, ADMIN, "ok-to-stop s2").await;
+        assert!(
+            code == 3 && answer["unknown"].to_string().contains("s3 seems to have run out"),
+            "{answer:#}"
+        );
+        eventually(async || {
+            let (code, answer) = run_json(&url, ADMIN, "ok-to-stop s3").await;
+            (code == own_code, answer)
+        })
+        .await;
+        limit_descriptors(&mut cluster, "s3", 1_024).await;
+        allowed(&url, ADMIN, "--any").await;
+    }
+}
+
+#[tokio::test]
+async fn pages_when_no_server_has_descriptors() {
+    let (mut cluster, app, _) = with_a_stream(Layout::cluster(3).version(Some("2.15.1"))).await;
+    let (_watcher, mut events) = watch(&cluster, "s1").await;
+    let admin = Application(connect(&cluster.url("s1"), "admin").await);
+    // The second of these connections is that of the first health checks.
+    eventually(async || {
+        let filter = json!({"server_name": "s1"});
+        let list = admin.request_with_retry("$SYS.REQ.SERVER.PING.CONNZ", &filter).await.unwrap();
+        (list.to_string().matches("-inventory").count() == 2, list)
+    })
+    .await;
+    for server in cluster.names() {
+        if limit_descriptors(&mut cluster, &server, 3).await.is_none() {
+            return skipped("failed writes, because there is no prlimit");
+        }
+    }
+    app.request("$JS.API.STREAM.LEADER.STEPDOWN.TRACKS", String::new(), Duration::from_secs(1)).await.ok();
+    let event = next_event(&mut events, |it| it["check"] == "META_107" && it["severity"] == "critical").await;
+    assert!(event["summary"].as_str().unwrap().contains("too many open files"), "{event:#}");
+}

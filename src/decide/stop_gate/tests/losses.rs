@@ -2,26 +2,6 @@
 
 use super::*;
 use crate::observe::asset_snapshot::HealthCheck;
-use crate::present::stop_report::StopReport;
-
-fn text(cluster: &FakeCluster, stop: &StopRequest) -> String {
-    StopReport::new(stop, &ask(cluster, stop)).text()
-}
-
-#[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
-    assert!(parts.iter().all(|part| text.contains(part)), "{text}");
-}
-
-fn any() -> StopRequest {
-    StopRequest { any: true, ..StopRequest::default() }
-}
-
-fn in_files(assets: &[(&str, &[u8])]) -> FakeCluster {
-    let mut cluster = FakeCluster::new(3, assets);
-    assets.iter().for_each(|(name, _)| cluster.change_all(name, "/config/storage", "file"));
-    cluster
-}
 
 #[test]
 fn requests_keep_messages_unless_they_say_otherwise() {
@@ -235,4 +215,51 @@ fn advice_to_scale_up_depends_on_the_upgrade_to_2_15() {
     for replicas in [1, 3] {
         assert!(!advice(&[1, 2, 3], replicas).contains("2.15"));
     }
+}
+
+#[test]
+fn accepted_losses_are_all_reported() {
+    let mut cluster = FakeCluster {
+        version: "2.14.4",
+        ..FakeCluster::new(
+            3,
+            &[("FILE", &[1]), ("MEMORY", &[1]), ("QUEUE", &[1, 2, 3]), ("QUEUE/c", &[1, 2, 3])],
+        )
+    };
+    cluster.change_all("FILE", "/config/storage", "file");
+    cluster.change_all("QUEUE", "/config/retention", "interest");
+    assert_has(
+        &text(&cluster, &accepting_loss(&[1])),
+        &[
+            "OK to stop s1, but 1 stream in memory will lose messages, and 2 streams can lose messages\n",
+            "LOSES ITS MESSAGES if an application declares it again",
+            "COMES BACK WITH GAPS",
+        ],
+    );
+    assert_eq!(ask(&cluster, &accepting_loss(&[1])).safety(), Safe);
+    assert!(text(&in_files(&[("FILE", &[1])]), &accepting_loss(&[1])).starts_with("OK to stop s1\n"));
+}
+
+#[test]
+fn accepted_loss_of_a_removed_server_is_reported() {
+    let removed = FakeCluster { removed: [4].into(), ..FakeCluster::new(4, &[]) };
+    for request in [accepting_loss(&[4]), StopRequest { keep_messages: false, ..any() }] {
+        assert_eq!(ask(&removed, &request).safety(), Safe);
+        assert_has(
+            &text(&removed, &request),
+            &[", but s4 was removed from the meta group", "explain rejoin"],
+        );
+    }
+    assert!(text(&removed, &accepting_loss(&[2])).starts_with("OK to stop s2\n"));
+}
+
+#[test]
+fn refusal_for_a_deleted_account_names_the_purge() {
+    let mut cluster = in_files(&[("S", &[1, 2, 3])]);
+    let deleted = text(&FakeCluster { without_account: [3].into(), ..cluster.clone() }, &stop(&[2]));
+    assert_has(&deleted, &["NOT OK", "purge", "metawatch explain account"]);
+    assert!(!deleted.contains("META_107"), "{deleted}");
+    cluster.change(3, "S", "", Value::Null);
+    let missing = text(&cluster, &stop(&[2]));
+    assert!(missing.contains("META_107") && !missing.contains("purge"), "{missing}");
 }

@@ -16,8 +16,8 @@ use crate::present::asset_reports::ImpactList;
 
 /// The JSON fields of a stream or consumer that are kept with `--no-asset-names`. Free-text reasons aren't
 /// among them, because they can contain names.
-pub(in crate::shell) const ANONYMOUS_FIELDS: [&str; 8] =
-    ["group", "state", "replicas", "online", "in_sync", "needed", "loses_messages", "broken"];
+pub(in crate::shell) const ANONYMOUS_FIELDS: [&str; 9] =
+    ["group", "state", "replicas", "online", "in_sync", "needed", "loses_messages", "losses", "broken"];
 
 /// A parsed `impact` or `ok-to-stop` request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
