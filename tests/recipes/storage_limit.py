@@ -67,14 +67,30 @@ async def restart(operator: Operator, server: str) -> None:
     await asyncio.sleep(10)
 
 
+async def restart_in_allowed_order(operator: Operator, servers: tuple[str, ...], options: str = "") -> None:
+    """Restarts whichever server gets an OK, and tries the last one first."""
+    remaining, order = list(reversed(servers)), []
+
+    async def has_restarted_one() -> bool:
+        for server in remaining:
+            if (await operator.servers.attempt(f"metawatch ok-to-stop {server} {options}"))[0]:
+                await restart(operator, server)
+                remaining.remove(server)
+                order.append(server)
+                return True
+        return False
+
+    while remaining:
+        await until(f"one of {remaining} may stop", has_restarted_one)
+    operator.notes.append(f"ok-to-stop allowed {order}")
+
+
 async def restart_each(operator: Operator, first: tuple[str, ...] = ()) -> None:
     """Each server restarts with a higher limit. The servers in `first` fill up before the others, and so are behind."""
     await fill(operator, "file", first)
     operator.servers.limits["max_file_store"] = RAISED
-    for server in reversed(ALL):
-        # An R1 memory consumer cannot get more replicas while the streams are down.
-        await operator.gate(f"{server} --keep-messages=false")
-        await restart(operator, server)
+    # An R1 memory consumer cannot get more replicas while the streams are down.
+    await restart_in_allowed_order(operator, ALL, "--keep-messages=false")
     await resume(operator)
 
 
@@ -173,9 +189,9 @@ async def repair_trailing_replicas(operator: Operator) -> None:
     await operator.restore_consumers()
 
 
-async def restart_one_that_was_catching_up(operator: Operator) -> None:
-    """s3 fills up halfway through a catch-up. Before 2.12, it is then elected although it lacks messages."""
-    servers, application, count = operator.servers, operator.application, 120
+async def fill_during_catch_up(operator: Operator, count: int) -> None:
+    """s3 fills up halfway through a catch-up of this many messages, and then the others fill up too."""
+    servers, application = operator.servers, operator.application
     await add_idle_stream(operator)
     await fill_server(operator, "s3", 175)
     await servers.stop("s3")
@@ -188,7 +204,31 @@ async def restart_one_that_was_catching_up(operator: Operator) -> None:
     await asyncio.gather(fill_server(operator, "s1"), fill_server(operator, "s2"))
     await asyncio.sleep(25)
     servers.limits["max_file_store"] = RAISED
-    await operator.gate("s3")
+
+
+async def expect_deliveries(operator: Operator, count: int) -> None:
+    await asyncio.sleep(15)
+    reader = await operator.application.client.jetstream().pull_subscribe_bind("reader", "IDLE")
+    received = 0
+    with contextlib.suppress(TimeoutError):
+        while received < count:
+            received += len(await reader.fetch(count, 20))
+    if received < count:
+        raise Failed(f"a consumer missed {count - received} of {count} messages")
+
+
+async def restart_all_after_catch_up(operator: Operator) -> None:
+    """Before 2.12, s3 would be elected although it lacks messages, so `ok-to-stop` must let another go first."""
+    await fill_during_catch_up(operator, 120)
+    await restart_in_allowed_order(operator, ALL)
+    await expect_deliveries(operator, 120)
+    await resume(operator)
+
+
+async def restart_one_that_was_catching_up(operator: Operator) -> None:
+    """s3 restarts first, without an OK. Before 2.12, it is then elected although it lacks messages."""
+    servers, application = operator.servers, operator.application
+    await fill_during_catch_up(operator, 120)
     await restart(operator, "s3")
     sequences = {server: state["last_seq"] for server, state in (await operator.replica_states("IDLE")).items()}
     leader = (await application.ask("STREAM.INFO.IDLE")).get("cluster", {}).get("leader")
@@ -202,14 +242,7 @@ async def restart_one_that_was_catching_up(operator: Operator) -> None:
         await application.writes_again()
         await operator.messages_on_leader("IDLE")
         await servers.start("s3")
-    await asyncio.sleep(15)
-    reader = await application.client.jetstream().pull_subscribe_bind("reader", "IDLE")
-    received = 0
-    with contextlib.suppress(TimeoutError):
-        while received < count:
-            received += len(await reader.fetch(count, 20))
-    if received < count:
-        raise Failed(f"a consumer missed {count - received} of {count} messages")
+    await expect_deliveries(operator, 120)
     if not is_allowed:
         await repair_trailing_replicas(operator)
     if len({state["last_seq"] for state in (await operator.replica_states("IDLE")).values()}) > 1:
@@ -228,9 +261,7 @@ async def restart_five(operator: Operator) -> None:
     await wait_for_page(operator)
     await asyncio.sleep(25)
     operator.servers.limits["max_file_store"] = RAISED
-    for server in FIVE:
-        await operator.gate(server)
-        await restart(operator, server)
+    await restart_in_allowed_order(operator, FIVE)
     await resume(operator)
 
 
@@ -266,6 +297,7 @@ STORAGE_LIMIT_RECIPES = {
     "limit-restart": FILE_LIMIT(restart_each),
     "limit-restart-behind": FILE_LIMIT(partial(restart_each, first=("s3",)), since=(2, 12)),
     "limit-new-disk": R3_FILE_LIMIT(replace_disks),
+    "limit-order": R3_FILE_LIMIT(restart_all_after_catch_up),
     "limit-elected": R3_FILE_LIMIT(restart_one_that_was_catching_up),
     # Five times the usual limit would exceed that of the account.
     "limit-five": R3_FILE_LIMIT(restart_five, servers=FIVE, routes=FIVE, servers_left=5, limits={"max_file_store": "15M"}),

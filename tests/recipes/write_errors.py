@@ -1,12 +1,14 @@
-"""The procedures `write-error` and `several-disks`, for servers that cannot write."""
+"""The procedures `write-error`, `several-disks` and `open-files`, for servers that cannot write."""
 
 import asyncio
 import json
 import re
 import resource
+import signal
 from functools import partial
 
 from disks import Disk
+from manual import block
 from recipes import ALL, SNAPSHOT_WAIT, Operator, Recipe
 from servers import Failed, until
 
@@ -131,7 +133,8 @@ async def finish(operator: Operator, has_lost_messages: bool = False) -> None:
 async def one_read_only_disk(operator: Operator, restores_only_r1: bool = False) -> None:
     """A disk becomes read-only under R1 and R3 streams, and the whole store or only the R1 streams are put back."""
     await fail_and_save(operator, ("s3",))
-    await operator.gate("s3")
+    await operator.expect_refusal("s3", "explain write-error")
+    await operator.servers.run(block("write-error", "failing_disk"))
     r1_streams = tuple(f"jetstream/APP/streams/{stream.name}" for stream in operator.streams(replicas=1))
     await repair(operator, "s3", r1_streams if restores_only_r1 else ("jetstream",))
     await finish(operator)
@@ -142,14 +145,15 @@ async def may_stop(operator: Operator, server: str) -> bool:
     servers, ask = operator.servers, ASK.format(server)
     if (await servers.attempt(f"{ask} --format json > answer.json"))[0]:
         return True
-    reasons = await servers.run("jq -r '.summary, .blocking[].because[]' answer.json | sort -u")
+    reasons = await servers.run("jq -r '.summary, (.blocking[] | .because[], .losses[]?)' answer.json | sort -u")
     blocking = (await servers.run("jq -r '.blocking[].stream' answer.json | sort -u")).split()
     in_memory = (await servers.run(LIST_MEMORY_STREAMS)).split()
     if set(in_memory) != {stream.name for stream in operator.streams() if stream.storage == "memory"}:
         raise Failed(f"wrong list of memory streams: {in_memory}")
     if "is missing" in reasons:
         raise Failed(reasons)
-    if "would lose" in reasons or set(blocking) & set(in_memory):
+    losses = (await servers.run("jq -r '.blocking[].losses[]?' answer.json")).split()
+    if set(losses) - {"failing_disk"} or set(blocking) & set(in_memory):
         return False
     is_allowed, _ = await servers.attempt(IGNORE_BLOCKING + ask)
     if is_allowed:
@@ -214,7 +218,39 @@ async def all_writes_fail_briefly(operator: Operator) -> None:
     await finish(operator)
 
 
+async def no_descriptors(operator: Operator, has_election: bool = False) -> None:
+    """s3 has no descriptors for longer than the interval between meta snapshots. An election stops its meta log."""
+    servers = operator.servers
+    pid, store = servers.processes["s3"].pid, str(servers.store("s3"))
+    await asyncio.sleep(SNAPSHOT_WAIT)
+    _, most = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+    await operator.application.insist("STREAM.CREATE.NEW", {"name": "NEW", "placement": {"tags": ["s1"]}})
+    resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, most))
+    await asyncio.sleep(SNAPSHOT_WAIT + 15)
+    if has_election:
+        await servers.attempt(f"timeout 20 nats --server {servers.urls[0]} server cluster step-down --force")
+        await asyncio.sleep(15)
+    resource.prlimit(pid, resource.RLIMIT_NOFILE, (most, most))
+    find_snapshot = block("open-files", "find", STORE_DIR=store)
+    if (await servers.attempt("metawatch ok-to-stop s3"))[0] and not await servers.run(find_snapshot):
+        raise Failed("s3 got an OK without a meta snapshot")
+    await asyncio.sleep(30)
+    has_snapshot = bool(await servers.run(find_snapshot))
+    await operator.gate("s3 --keep-messages=false" if has_election else "s3")
+    # A clean shutdown sometimes writes a snapshot, which would hide a mistake in the procedure.
+    await servers.stop("s3", signal.SIGKILL)
+    if not has_snapshot:
+        await servers.run(block("open-files", "rm -r", STORE_DIR=store, BACKUP_DIR="saved", SYSTEM_ACCOUNT="SYS"))
+        operator.notes.append("s3 started without its meta log")
+    await servers.start("s3")
+    # The server looks for orphans after 30 seconds.
+    await asyncio.sleep(40)
+    await finish(operator)
+
+
 WRITE_ERROR_RECIPES = {
+    "open-files": Recipe(no_descriptors, streams=FILE_STREAMS),
+    "open-files-election": Recipe(partial(no_descriptors, has_election=True), streams=FILE_STREAMS),
     "read-only": Recipe(one_read_only_disk, streams=STREAMS, disks=("s3",)),
     "read-only-r1": Recipe(partial(one_read_only_disk, restores_only_r1=True), streams=STREAMS, disks=("s3",)),
     "two-read-only": Recipe(several_read_only_disks, streams=FILE_STREAMS, disks=("s2", "s3")),
