@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::gate::hold;
+use super::gate::{hold, stop_with_copy};
 use super::operations::{protecting_interest, scale_to, start_spare};
 use super::pause;
 use super::record::Effect;
@@ -180,7 +180,8 @@ async fn fail_writes(system: &System, servers: &[String]) -> io::Result<Begun> {
     system.begin(Effect::WritesFail, servers).await
 }
 
-/// Follows `repair-disk`, which puts a copy back because unmounting discards whatever wasn't synced.
+/// Follows `repair-disk`, which puts a copy back because unmounting discards whatever wasn't synced. Several broken
+/// servers restart without an OK, which is the last resort of `several-disks`.
 pub(super) async fn read_only_disk(system: &System, servers: &[String]) -> io::Result<()> {
     let failing = fail_writes(system, servers).await?;
     servers.iter().try_for_each(|server| system.with_disk(server, |disk| disk.abort()))?;
@@ -190,7 +191,9 @@ pub(super) async fn read_only_disk(system: &System, servers: &[String]) -> io::R
         system.with_disk(&server[0], |disk| disk.mount_again())?;
         in_stores(system, server, r#"rm -r "$1"; cp -a "$2" "$1""#).await
     };
-    restart(system, servers, repair).await?;
+    if servers.len() > 1 || !stop_with_copy(system, &servers[0], async || repair(servers).await).await? {
+        restart(system, servers, repair).await?;
+    }
     system.end(failing).await
 }
 
@@ -204,7 +207,7 @@ pub(super) async fn full_disk(system: &System, servers: &[String]) -> io::Result
 }
 
 /// Lowers a resource limit of the servers. Files and connections that are already open stay open.
-pub(super) async fn limit(system: &System, servers: &[String], low: &str, usual: &str) -> io::Result<()> {
+async fn limit(system: &System, servers: &[String], low: &str, usual: &str) -> io::Result<Begun> {
     let set = async |limit: &str| {
         let pids = servers.iter().filter_map(|server| system.pid(server));
         shell(&String::from_iter(pids.map(|pid| format!("prlimit --pid={pid} --{limit}:\n"))), &[]).await
@@ -213,8 +216,21 @@ pub(super) async fn limit(system: &System, servers: &[String], low: &str, usual:
     set(low).await?;
     // Without descriptors, streams keep working for about 30 seconds (measured on 2.15.4).
     hold(system, servers, LONG + 30.0).await?;
-    set(usual).await?;
+    set(usual).await.map(|()| failing)
+}
+
+pub(super) async fn write_error(system: &System, servers: &[String]) -> io::Result<()> {
+    let failing = limit(system, servers, "fsize=0", "fsize=unlimited").await?;
     restart(system, servers, async |_| Ok(())).await?;
+    system.end(failing).await
+}
+
+/// Follows `open-files`.
+pub(super) async fn no_descriptors(system: &System, servers: &[String]) -> io::Result<()> {
+    let failing = limit(system, servers, "nofile=3", "nofile=1024").await?;
+    pause(30.0).await;
+    let script = r#"cd "$1/SYS/_js_"; ls _meta_/snapshots | grep -q 'snap.*[0-9]$' || rm -r _meta_"#;
+    restart(system, servers, async |server| in_stores(system, server, script).await).await?;
     system.end(failing).await
 }
 

@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::faults::LONG;
 use super::record::{Answer, Effect, Span, Stop, TIMED_ALERT_MAX, is_timed};
@@ -26,7 +26,11 @@ async fn ask(system: &System, server: Option<&str>, wait: u64) -> io::Result<usi
         Some(server) => format!("ok-to-stop {server} --wait={wait}s"),
         None => "impact".to_owned(),
     };
-    let (asked, mut command) = (system.recorder.now(), system.metawatch(OUTSIDE, &words)?);
+    record_answer(system, server, &words).await
+}
+
+async fn record_answer(system: &System, server: Option<&str>, words: &str) -> io::Result<usize> {
+    let (asked, mut command) = (system.recorder.now(), system.metawatch(OUTSIDE, words)?);
     command.arg("--format=json");
     let output = command.stdout(Stdio::piped()).spawn()?.wait_with_output().await?;
     let mut json: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
@@ -66,15 +70,51 @@ async fn first_ok(
     Ok(None)
 }
 
-/// Stops a server and reboots its host. It stays down until the replicated streams work without it, or for
-/// longer than any election takes. Returns `false` if another stop is under way, which outdates the answer.
+/// Follows `write-error` for a server whose store can be copied: ignores the R1 and R2 streams that only its failing
+/// disk endangers, and then obeys the OK. Returns `false` if another step has a fault too, which that procedure excludes.
+pub(super) async fn stop_with_copy(
+    system: &System,
+    server: &str,
+    repair: impl AsyncFn() -> io::Result<()>,
+) -> io::Result<bool> {
+    let attempt = async |_| {
+        if system.claimed.borrow().iter().any(|other| other != server) {
+            return Ok(false);
+        }
+        let refusal = ask(system, Some(server), 0).await?;
+        let blocking = system.recorder.get().answers[refusal].json["blocking"].clone();
+        let saved = each(&blocking)
+            .filter(|it| it["losses"] == json!(["failing_disk"]) && it["replicas"].as_u64() < Some(3));
+        let flags = String::from_iter(
+            saved.map(|it| format!(" --ignore=APP/{}", it["stream"].as_str().unwrap_or_default())),
+        );
+        let answer = record_answer(system, Some(server), &format!("ok-to-stop {server}{flags}")).await?;
+        let is_allowed = system.recorder.get().answers[answer].json["code"] == 0;
+        let has_stopped = is_allowed && stop_for(system, server, answer, &repair).await?;
+        ensure(has_stopped, "`ok-to-stop` keeps refusing after the copy").map(|()| true)
+    };
+    system.retry(attempt).await
+}
+
+/// Stops a server and reboots its host.
 async fn stop(system: &System, server: &str, answer: usize) -> io::Result<bool> {
+    stop_for(system, server, answer, async || system.with_disk(server, |disk| disk.mount_again())).await
+}
+
+/// Stops a server for some `work`. It stays down until the replicated streams work without it, or for longer than any
+/// election takes. Returns `false` if another stop is under way, which outdates the answer.
+async fn stop_for(
+    system: &System,
+    server: &str,
+    answer: usize,
+    work: impl AsyncFn() -> io::Result<()>,
+) -> io::Result<bool> {
     let Ok(_turn) = system.stopping.try_lock() else { return Ok(false) };
     let was_free = system.claimed.borrow_mut().insert(server.to_owned());
     let signal = if system.recorder.get().stops.len().is_multiple_of(2) { "USR2" } else { "TERM" };
     let stopped = system.take_down(Effect::Stopped, &[server.to_owned()], signal).await?;
     let exited = system.recorder.now();
-    system.with_disk(server, |disk| disk.mount_again())?;
+    work().await?;
     pause(5.0).await;
     let has_resumed =
         || system.failing(exited, false).iter().all(|it| !system.recorder.get().survives_a_stop(it, exited));

@@ -78,9 +78,9 @@ static STEPS: &[Step] = steps! {
     "retire-server", Once, Follower, Cluster, operations::retire_server;
     "two-read-only-disks", Fault, Followers, Cluster, faults::read_only_disk;
     "full-disk", Fault, Follower, Cluster, faults::full_disk;
-    "no-descriptors", Fault, Follower, Cluster, faults::limit, "nofile=3", "nofile=1024";
-    "write-error", Fault, Leader, Cluster, faults::limit, "fsize=0", "fsize=unlimited";
-    "site-without-descriptors", Fault, All, Cluster, faults::limit, "nofile=3", "nofile=1024";
+    "no-descriptors", Fault, Follower, Cluster, faults::no_descriptors;
+    "write-error", Fault, Leader, Cluster, faults::write_error;
+    "site-without-descriptors", Fault, All, Cluster, faults::no_descriptors;
     "damaged-consumer", Fault, Follower, Cluster, faults::damage_consumer;
     "lost-block", Fault, Follower, Cluster, faults::lose_block;
     "hung-disk", Fault, Follower, Cluster, faults::hang_disk, LONG;
