@@ -217,11 +217,21 @@ async def expect_deliveries(operator: Operator, count: int) -> None:
         raise Failed(f"a consumer missed {count - received} of {count} messages")
 
 
+async def repair_idle_stream(operator: Operator) -> None:
+    if len({state["last_seq"] for state in (await operator.replica_states("IDLE")).values()}) > 1:
+        operator.notes.append("s3 stayed behind, so the leader's replica was copied as for META_106")
+        for replicas in (1, 3):
+            await operator.edit_one("IDLE", f"--replicas {replicas}")
+            await asyncio.sleep(10)
+
+
 async def restart_all_after_catch_up(operator: Operator) -> None:
     """Before 2.12, s3 would be elected although it lacks messages, so `ok-to-stop` must let another go first."""
     await fill_during_catch_up(operator, 120)
     await restart_in_allowed_order(operator, ALL)
     await expect_deliveries(operator, 120)
+    await repair_trailing_replicas(operator)
+    await repair_idle_stream(operator)
     await resume(operator)
 
 
@@ -245,11 +255,7 @@ async def restart_one_that_was_catching_up(operator: Operator) -> None:
     await expect_deliveries(operator, 120)
     if not is_allowed:
         await repair_trailing_replicas(operator)
-    if len({state["last_seq"] for state in (await operator.replica_states("IDLE")).values()}) > 1:
-        operator.notes.append("s3 stayed behind, so the leader's replica was copied as for META_106")
-        for replicas in (1, 3):
-            await operator.edit_one("IDLE", f"--replicas {replicas}")
-            await asyncio.sleep(10)
+    await repair_idle_stream(operator)
     await operator.gate("s1")
     await restart(operator, "s1")
     await resume(operator)

@@ -228,7 +228,7 @@ async def no_descriptors(operator: Operator, has_election: bool = False) -> None
     resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, most))
     await asyncio.sleep(SNAPSHOT_WAIT + 15)
     if has_election:
-        await servers.attempt(f"timeout 20 nats --server {servers.urls[0]} server cluster step-down --force")
+        await servers.run(f"nats --server {servers.urls[0]} request '$JS.API.META.LEADER.STEPDOWN' ''")
         await asyncio.sleep(15)
     resource.prlimit(pid, resource.RLIMIT_NOFILE, (most, most))
     find_snapshot = block("open-files", "find", STORE_DIR=store)
