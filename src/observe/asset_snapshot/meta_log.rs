@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ApiReply, AssetSnapshot, TargetServer};
 use crate::base::name::Name;
+use crate::observe::wire::health::META_GROUP;
 
 /// The Raft nodes of the system account, by account and group name.
 pub(crate) type MetaNodeReply = ApiReply<BTreeMap<String, BTreeMap<String, MetaNode>>>;
@@ -50,7 +51,7 @@ impl AssetSnapshot {
         &mut self,
         replies: impl Iterator<Item = (&'a TargetServer, MetaNodeReply)>,
     ) {
-        let node = |reply: MetaNodeReply| reply.into_data().ok()?.into_values().next()?.remove("_meta_");
+        let node = |reply: MetaNodeReply| reply.into_data().ok()?.into_values().next()?.remove(META_GROUP);
         let nodes: Vec<_> = replies.filter_map(|(target, reply)| Some((target, node(reply)?))).collect();
         let leads = |(_, leader): &&(_, MetaNode)| {
             let follows =

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::AssetKey;
 use crate::base::name::{Name, PeerId};
 use crate::observe::view::{Answer, GroupView, PeerView};
+use crate::observe::wire::health::META_GROUP;
 use crate::observe::wire::version;
 
 /// An upper bound on the compressed size of a server's list of streams and consumers, in bytes: a fixed
@@ -127,7 +128,7 @@ impl TargetServer {
     }
 
     pub(crate) fn meta_node_request(&self) -> String {
-        self.addressed(json!({"group": "_meta_"}))
+        self.addressed(json!({"group": META_GROUP}))
     }
 
     /// Returns the `HEALTHZ` payload for one stream; `None` if the check could modify this server.

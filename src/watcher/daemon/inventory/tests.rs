@@ -110,7 +110,9 @@ impl Watcher {
                 let listed = self.cluster.snapshot(AssetSnapshot::new(now), &round.targets);
                 let streams = [(step.view.groups[0].key.clone(), StreamRecords::of_listing(&listed))].into();
                 let connect_failure = self.connect_error.map(str::to_owned);
-                self.pipeline.keeper().health_checked(HealthResponses { by_server, streams, connect_failure }, now);
+                self.pipeline
+                    .keeper()
+                    .health_checked(HealthResponses { by_server, streams, connect_failure }, now);
                 self.health_checks += round.targets.len();
             }
             self.refresh_if_due(&step.view);
