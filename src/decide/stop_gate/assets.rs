@@ -131,32 +131,44 @@ impl AssetDecision {
             decision.notes.extend(broken.map(|peer| copy_first(&group.label_of(*peer))));
         }
         decision.notes.extend(trailing.into_iter().map(|peer| least_behind(&group.label_of(peer))));
-        let listed = snapshots.earlier.began;
-        let failure = snapshots.failures().next();
-        decision.record(EvidenceKind::Replicas, failure.map_or(Ok(listed), |why| Err(why.clone())));
-        if new_streams > 0 {
-            let why = format!("{} appeared while this command was running", counted(new_streams, "stream"));
-            decision.record(EvidenceKind::NewStreams, Err(why));
-        }
-        let raftz_failure = snapshots.earlier.raftz_failure.as_deref();
-        let why = raftz_failure.unwrap_or("no server responded to RAFTZ").to_owned();
-        decision.voters_unchecked = uncounted.contains(&RaftzSupport::Absent);
-        let uncounted = uncounted.contains(&RaftzSupport::Needed).then_some(why);
-        let too_old = decision.voters_unchecked.then(|| "requires nats-server 2.10.26 or later".to_owned());
-        if failure.is_none() {
-            let unseen = too_old.or_else(|| raftz_failure.map(str::to_owned)).or_else(|| uncounted.clone());
-            decision.record(EvidenceKind::Voters, unseen.map_or(Ok(listed), Err));
-            decision.record(EvidenceKind::WriteErrors, Ok(listed));
-            let unchecked = snapshots.earlier.faults.unchecked().filter(|(peer, _)| !stopping.contains(peer));
-            for why in describe_unchecked(unchecked.map(|(peer, why)| (group.label_of(peer), why))) {
-                decision.record(EvidenceKind::WriteErrors, Err(why));
-            }
-        }
+        let uncounted = record_evidence(&mut decision, evidence, &stopping, new_streams, &uncounted);
         Self { stopping, decision, uncounted, gaps }
     }
 }
 
-/// The stop of a server that cannot write is allowed, but the repair that follows can discard the page cache.
+/// Records which evidence about the assets was checked. Returns why the Raft voters are needed but were not counted.
+fn record_evidence(
+    decision: &mut GateDecision,
+    AssetEvidence { group, snapshots, .. }: AssetEvidence<'_>,
+    stopping: &BTreeSet<PeerId>,
+    new_streams: u64,
+    uncounted: &BTreeSet<RaftzSupport>,
+) -> Option<String> {
+    let listed = snapshots.earlier.began;
+    let failure = snapshots.failures().next();
+    decision.record(EvidenceKind::Replicas, failure.map_or(Ok(listed), |why| Err(why.clone())));
+    if new_streams > 0 {
+        let why = format!("{} appeared while this command was running", counted(new_streams, "stream"));
+        decision.record(EvidenceKind::NewStreams, Err(why));
+    }
+    let raftz_failure = snapshots.earlier.raftz_failure.as_deref();
+    let why = raftz_failure.unwrap_or("no server responded to RAFTZ").to_owned();
+    decision.voters_unchecked = uncounted.contains(&RaftzSupport::Absent);
+    let uncounted = uncounted.contains(&RaftzSupport::Needed).then_some(why);
+    let too_old = decision.voters_unchecked.then(|| "requires nats-server 2.10.26 or later".to_owned());
+    if failure.is_none() {
+        let unseen = too_old.or_else(|| raftz_failure.map(str::to_owned)).or_else(|| uncounted.clone());
+        decision.record(EvidenceKind::Voters, unseen.map_or(Ok(listed), Err));
+        decision.record(EvidenceKind::WriteErrors, Ok(listed));
+        let unchecked = snapshots.earlier.faults.unchecked().filter(|(peer, _)| !stopping.contains(peer));
+        for why in describe_unchecked(unchecked.map(|(peer, why)| (group.label_of(peer), why))) {
+            decision.record(EvidenceKind::WriteErrors, Err(why));
+        }
+    }
+    uncounted
+}
+
+/// Even if a server that cannot write may stop, the repair that follows can discard the page cache.
 fn copy_first(server: &str) -> String {
     format!(
         "{server} cannot write, so copy its store before you unmount its disk, reboot or delete its pod, or R1 \

@@ -53,7 +53,7 @@ impl InventoryRefresher {
     async fn lister(&mut self) -> Result<&mut AssetLister, String> {
         let link = match (self.lister.take(), &mut self.links) {
             (Some(lister), _) => lister.link,
-            (None, Some(links)) => links.renew().await.or_else(|(why, previous)| previous.ok_or(why))?,
+            (None, Some(links)) => links.renew().await.or_else(|why| links.take_previous().ok_or(why))?,
             (None, None) => {
                 connect(&self.config, Retry::Once).await.map_err(|failure| failure.to_string())?
             }

@@ -18,15 +18,19 @@ impl RenewedLink {
         Self { observing, previous: None }
     }
 
-    /// Returns a new connection, or else why there is none, with the previous connection if that is still usable.
-    pub(super) async fn renew(&mut self) -> Result<Link, (String, Option<Link>)> {
-        let opened = self.observing.open_sibling("inventory").await;
+    /// Opens a new connection, and then closes the previous one.
+    pub(super) async fn renew(&mut self) -> Result<Link, String> {
+        let link = self.observing.open_sibling("inventory").await.map_err(|failure| failure.to_string())?;
+        self.previous = None;
+        Ok(link)
+    }
+
+    /// Returns the previous connection, if it is still connected to the same server as the polling connection.
+    pub(super) fn take_previous(&mut self) -> Option<Link> {
         let server_id = self.observing.client.server_info().server_id;
-        let is_usable = |link: &Link| {
+        self.previous.take().filter(|link| {
             link.failover_handle().address().is_some() && link.client.server_info().server_id == server_id
-        };
-        let previous = self.previous.take().filter(is_usable);
-        opened.map_err(|failure| (failure.to_string(), previous))
+        })
     }
 
     pub(super) fn keep(&mut self, link: Link) {
