@@ -236,7 +236,13 @@ async def no_descriptors(operator: Operator, has_election: bool = False) -> None
         raise Failed("s3 got an OK without a meta snapshot")
     await asyncio.sleep(30)
     has_snapshot = bool(await servers.run(find_snapshot))
-    await operator.gate("s3 --keep-messages=false" if has_election else "s3")
+    option = "--keep-messages=false" if has_election else ""
+    is_allowed, answer = await servers.attempt(f"metawatch ok-to-stop s3 --wait 20s {option}")
+    if not is_allowed:
+        # On 2.12.8, s3 can win the election despite its write error, which leaves the last resort of `several-disks`.
+        if not has_election or "no meta leader could be confirmed" not in answer:
+            raise Failed(answer)
+        operator.notes.append("s3 stopped without an OK, because the meta group had no leader")
     # A clean shutdown sometimes writes a snapshot, which would hide a mistake in the procedure.
     await servers.stop("s3", signal.SIGKILL)
     if not has_snapshot:
