@@ -109,7 +109,9 @@ pub(crate) fn reports(
             finding.peer.and_then(|id| group.peer(id)).is_some_and(|peer| peer.answer == Answer::Member)
                 || finding.cause() == Some(CauseKind::PartlyCutOff)
         };
-        let running = check::peers_of(findings).filter(is_running).filter_map(|finding| finding.peer);
+        // An impact that is only local already says that the streams may work elsewhere.
+        let certain = check::peers_of(findings).filter(|finding| !finding.problem.is_impact_local);
+        let running = certain.filter(is_running).filter_map(|finding| finding.peer);
         let running = running.filter(|peer| !online.contains(peer)).collect();
         Some((key.clone(), AssetReport::new(inventory, group, [online, running], names, view.epoch.closed)))
     });

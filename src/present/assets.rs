@@ -44,6 +44,9 @@ struct GroupAssets {
     local: bool,
     /// The peers that are catching up.
     catch_up: Vec<Progress>,
+    /// The impact in the worst case, if no stream is certainly down but something may be.
+    #[serde(skip)]
+    possible: Option<AssetImpact>,
     #[serde(skip)]
     report: AssetReport,
 }
@@ -72,16 +75,21 @@ impl AssetOverview {
         let progress =
             |numbers: &CatchUp| Progress { numbers: numbers.clone(), summary: numbers.description() };
         let shown = reports.iter().filter(|(key, _)| view.group(key).is_some());
-        let assets = shown.map(|(key, report)| GroupAssets {
-            group: key.clone(),
-            summary: report
-                .impact
-                .description()
-                .map(|words| if local.contains(key) { format!("from here, {words}") } else { words }),
-            local: local.contains(key),
-            impact: report.impact.clone(),
-            catch_up: report.catch_up.values().map(progress).collect(),
-            report: report.clone(),
+        let assets = shown.map(|(key, report)| {
+            let possible =
+                report.impact_of_running_peers().filter(|_| report.impact.streams.unavailable == 0);
+            let hedge = if possible.is_some() { "possibly " } else { "" };
+            let side = if local.contains(key) { "from here, " } else { "" };
+            let words = possible.as_ref().unwrap_or(&report.impact).description();
+            GroupAssets {
+                group: key.clone(),
+                summary: words.map(|words| format!("{side}{hedge}{words}")),
+                local: local.contains(key),
+                impact: report.impact.clone(),
+                catch_up: report.catch_up.values().map(progress).collect(),
+                possible,
+                report: report.clone(),
+            }
         });
         let mut assets: Vec<GroupAssets> = assets.collect();
         assets.sort_by_key(|one| {
@@ -98,9 +106,9 @@ impl AssetOverview {
     /// assets of the group `except` aren't named, because the caller has already printed them.
     fn sentences(&self, except: Option<&str>) -> impl Iterator<Item = (&'static str, &Name, String)> {
         let sentences = self.assets.iter().flat_map(move |one| {
-            let AssetImpact { streams, consumers, .. } = one.impact;
+            let AssetImpact { streams, consumers, worst, .. } = one.possible.as_ref().unwrap_or(&one.impact);
             let named = |availability, total: u64| {
-                let assets = one.impact.worst.iter().filter(|asset| asset.state == Some(availability));
+                let assets = worst.iter().filter(|asset| asset.state == Some(availability));
                 let more = total.saturating_sub(assets.clone().count() as u64);
                 let names = assets.map(ToString::to_string).reduce(|all, name| all + ", " + &name)?;
                 Some(if more > 0 { format!("{names} and {} more", thousands(more)) } else { names })
@@ -111,11 +119,11 @@ impl AssetOverview {
                     .map(|names| ("degraded", Some(names)))
             };
             let side = if one.local { "from here: " } else { "" };
+            let hedge = if one.possible.is_some() { "possibly " } else { "" };
             let down = named(Availability::Unavailable, streams.unavailable + consumers.unavailable)
-                .map(|names| ("down", Some(format!("{side}{names}"))));
+                .map(|names| ("down", Some(format!("{side}{hedge}{names}"))));
             let worst = down.or_else(degraded);
-            let worst =
-                worst.filter(|_| one.impact.streams.unavailable == 0 || except != Some(one.group.as_str()));
+            let worst = worst.filter(|_| streams.unavailable == 0 || except != Some(one.group.as_str()));
             let affected = [("impact", one.summary.clone())].into_iter().chain(worst);
             // Skip peers that have lost messages but aren't lagging. The META_109 check reports data loss
             // separately.

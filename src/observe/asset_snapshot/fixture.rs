@@ -293,8 +293,8 @@ impl FakeCluster {
             if !self.rejects_healthz && target.health_request(&key, is_replicated).is_some() {
                 let members = self.assets.get(&*key.stream).into_iter().flatten();
                 let code = if members.copied().map(peer).any(|it| it == target.peer) { 503 } else { 404 };
-                let status = match (snapshot.assets.contains_key(&key), self.assigned.contains(&*key.stream))
-                {
+                let is_listed = snapshot.assets.get(&key).is_some_and(|it| it.replica(target.peer).is_some());
+                let status = match (is_listed, self.assigned.contains(&*key.stream)) {
                     (true, true) => json!({"status_code": 200}),
                     (true, false) => json!({"status_code": 404}),
                     (false, _) => json!({"status_code": code, "error": self.health_error}),

@@ -55,15 +55,24 @@ fn stream_on_running_remote_peer_is_reported_down_only_locally() {
 }
 
 #[test]
-fn stream_is_down_everywhere_if_its_peer_is_dead_or_in_leaders_cluster() {
+fn stream_is_down_everywhere_if_its_peer_is_dead() {
     for (check, status, event) in [
         outputs(&[4, 5], |cluster| cluster.dead = [4, 5].into()),
         outputs(&[3, 4, 5], |cluster| cluster.dead = [4, 5].into()),
-        outputs(&[3, 5], |cluster| cluster.unheard = Some(4)),
-        outputs(&[], |cluster| cluster.unheard = Some(4)),
     ] {
         assert!(check.contains("\n  down    APP/CLICKS"), "{check}");
         assert!(status.summary.contains(" Down: CLICKS."), "{}", status.summary);
+        assert!(event["local_impact"].is_null(), "{event}");
+    }
+}
+
+#[test]
+fn stream_on_running_peer_in_leaders_cluster_may_be_down_everywhere() {
+    for in_west in [&[3, 5][..], &[]] {
+        let (check, status, event) = outputs(in_west, |cluster| cluster.unheard = Some(4));
+        let lines = "\n  impact  possibly 1 stream unavailable\n  down    possibly APP/CLICKS";
+        assert!(check.contains(lines), "{check}");
+        assert!(status.summary.contains(" May be down: CLICKS."), "{}", status.summary);
         assert!(event["local_impact"].is_null(), "{event}");
     }
 }
