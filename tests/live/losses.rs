@@ -161,7 +161,8 @@ async fn restart_of_two_disabled_servers_pages() {
         (&json!("unsafe"), &json!("META_109")),
         "{stop}"
     );
-    assert_eq!(stop["would_delete_streams"], json!([{"server": "s3", "removed": true}]), "{stop}");
+    let doomed = json!([{"server": "s3", "removed": true, "cause": "removed", "accepted": false}]);
+    assert_eq!(stop["would_delete_streams"], doomed, "{stop}");
 }
 
 /// An R1 stream has no Raft node, so nothing but the position of the meta log shows that it is an orphan.

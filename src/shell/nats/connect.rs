@@ -86,7 +86,7 @@ pub(crate) enum Retry {
 /// A NATS connection that reconnects automatically until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// The client. It reconnects without a limit, whatever the reason of the loss.
+    /// The client. It reconnects without a limit, whatever the reason of the loss, unless it is a sibling.
     pub(crate) client: Client,
     /// The events of the connection; the first one is `Connected`. When nobody reads them, events are
     /// dropped.
@@ -533,7 +533,8 @@ fn options(dialer: &Dialer, state: &Arc<ConnectionState>) -> ConnectOptions {
         .ping_interval(config.ping_interval)
         .subscription_capacity(SUBSCRIPTION_CAPACITY)
         .read_buffer_capacity(READ_BYTES)
-        .max_reconnects(None)
+        // The client keeps reconnecting even after it has been dropped, and takes 0 for no limit.
+        .max_reconnects(dialer.is_sibling.then_some(1))
         .event_callback(move |event| {
             on_event.receive(event);
             std::future::ready(())

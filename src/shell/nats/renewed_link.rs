@@ -37,8 +37,7 @@ impl RenewedLink {
         self.previous = Some(link);
     }
 
-    /// Waits for the next order. Meanwhile, a kept connection that breaks is closed, so that it doesn't keep trying to
-    /// reconnect.
+    /// Waits for the next order. Meanwhile, a kept connection that breaks is closed.
     pub(super) async fn idle_until<T>(&mut self, orders: &mut mpsc::Receiver<T>) -> Option<T> {
         while let Some(link) = &mut self.previous {
             tokio::select! {

@@ -141,7 +141,7 @@ async fn healthz_skips_streams_while_cluster_is_healthy() {
 }
 
 #[tokio::test]
-async fn consumer_write_error_is_warning() {
+async fn consumer_write_error_is_warning_until_its_quorum_is_lost() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(Some("2.12.8"))).await.unwrap();
     let app = Application(cluster.client("app").await.unwrap());
     let assets = [("TRACKS".to_owned(), 3), ("TRACKS/worker".to_owned(), 3)];
@@ -149,7 +149,8 @@ async fn consumer_write_error_is_warning() {
     app.fill(&assets, 1_000).await.unwrap();
     let info = app.request_with_retry("$JS.API.CONSUMER.INFO.TRACKS.worker", &json!({})).await.unwrap();
     allowed(&cluster.urls(), ADMIN, "s1").await;
-    for follower in cluster.names().iter().filter(|name| info["cluster"]["leader"] != **name) {
+    let followers = cluster.names().into_iter().filter(|name| info["cluster"]["leader"] != *name);
+    for (follower, expected) in Vec::from_iter(followers).iter().zip([1, 2]) {
         // Limit the file size to 10 kB. Only the consumer's Raft log will exceed that, because the meta log
         // is smaller and has stopped growing.
         let words = [format!("--pid={}", cluster.pid(follower).unwrap()), "--fsize=10000:".to_owned()];
@@ -168,7 +169,7 @@ async fn consumer_write_error_is_warning() {
         eventually(async || {
             let (code, report) = run_json(&cluster.urls(), ADMIN, "check").await;
             let summary = report["summary"].to_string();
-            (code == 1 && summary.contains("APP/TRACKS/worker") && summary.contains(follower), report)
+            (code == expected && summary.contains("APP/TRACKS/worker") && summary.contains(follower), report)
         })
         .await;
     }

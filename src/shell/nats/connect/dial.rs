@@ -36,6 +36,9 @@ pub(super) struct Dialer {
     /// the client fails if it can't read all system certificates, even if `--tlsca` replaces them (async-nats
     /// 0.53, `config_tls`).
     builtin_tls: bool,
+    /// Whether the connection only accompanies another one. Its owner replaces it after a loss, so it doesn't fail
+    /// over, which would cost another server an authentication for nothing.
+    pub(super) is_sibling: bool,
 }
 
 impl Dialer {
@@ -67,6 +70,7 @@ impl Dialer {
             resolved: Arc::default(),
             limit: RESPONSE_TIMEOUT,
             builtin_tls,
+            is_sibling: false,
         })
     }
 
@@ -81,7 +85,13 @@ impl Dialer {
     /// Returns a dialer for an independent connection, which starts without discovered servers and saves
     /// none.
     pub(super) fn for_sibling(&self) -> Self {
-        Self { servers_file: None, system: Arc::default(), resolved: Arc::default(), ..self.clone() }
+        Self {
+            servers_file: None,
+            system: Arc::default(),
+            resolved: Arc::default(),
+            is_sibling: true,
+            ..self.clone()
+        }
     }
 
     pub(super) fn system(&self) -> MutexGuard<'_, KnownSystem> {

@@ -214,6 +214,9 @@ impl ConnectionState {
         let (tries, last_tried, failures) = {
             let mut servers = self.servers();
             let last_tried = servers.current.clone()?;
+            if self.dialer.is_sibling {
+                return Some(ReconnectToServer { addr: last_tried, delay: Some(Duration::ZERO) });
+            }
             servers.lost(self.take_disconnect_reason(), &last.server_name);
             let fallbacks = self.dialer.resolved.addresses_except(&servers.pool());
             known.retain(|server| !fallbacks.contains(&server.addr));

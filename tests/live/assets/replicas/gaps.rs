@@ -133,9 +133,11 @@ async fn replica_missing_unconsumed_jobs_blocks_server_stop() {
 impl Site {
     async fn expect_stop_allowed(&self, server: &str) {
         let response = allowed(&self.urls, ADMIN, server).await;
-        assert!(names(&response["differing"]).contains(RAISED), "{response:#}");
         // Later restarts can remove the differences in these streams, so compare with the servers' current
-        // counts.
+        // states.
+        let states = self.states(RAISED).await;
+        let differs = states.iter().any(|state| state["first_seq"] != states[0]["first_seq"]);
+        assert_eq!(names(&response["differing"]).contains(RAISED), differs, "{states:?}: {response:#}");
         for stream in [BUCKET, SESSIONS, TASKS] {
             let counts = self.counts(stream).await;
             let differs = counts.iter().any(|count| *count != counts[0]);
