@@ -289,6 +289,8 @@ pub(super) async fn remove(system: &System, servers: &[String]) -> io::Result<()
     protecting_interest(system, async {
         // A removed server cannot rejoin for 5 minutes.
         pause(185.0).await;
+        // Marked only now, so that the judge still catches a refusal that blames the heir of its streams.
+        system.mark(Effect::DataLost, servers).await?;
         system.end(crashed).await?;
         pause(15.0).await;
         system.end(removed).await

@@ -67,11 +67,12 @@ fn is_explained_by_faults(record: &Record, loss: &Loss) -> bool {
     } else {
         &[DataLost, Removed]
     };
-    let (since, holders) = (
-        Span(loss.acked.min(loss.span.0), loss.span.1),
-        record.holders(&loss.stream, Span(loss.span.0, loss.span.0)),
-    );
-    2 * holders.iter().filter(|server| record.was(server, effects, since)).count() > holders.len()
+    let since = Span(loss.acked.min(loss.span.0), loss.span.1);
+    // A message whose sequence is reused shows up as lost only after the stream has moved to another server.
+    [loss.span.0, loss.acked].into_iter().any(|at| {
+        let holders = record.holders(&loss.stream, Span(at, at));
+        2 * holders.iter().filter(|server| record.was(server, effects, since)).count() > holders.len()
+    })
 }
 
 pub(super) fn false_oks(record: &Record) -> Vec<Finding> {

@@ -85,7 +85,11 @@ pub(super) fn false_impacts(record: &Record) -> Vec<Finding> {
             // An election can be over between two of the application's requests.
             let is_fresh = |it: &Touch| OFFLINE.contains(&it.effect) && (at - 10.0..at).contains(&it.span.0);
             let is_electing = entry["online"].as_u64() > Some(1) && record.touches.iter().any(is_fresh);
-            if !record.has_failed(&name, around, 0.0) && !is_untested && !is_edited && !is_electing {
+            // So can a restart of the only replica's server.
+            let has_no_server = entry["replicas"] == 1
+                && record.had_replica_on(&name, &[Stopped, Crashed], Span(at - 2.0, at));
+            let is_excused = is_untested || is_edited || is_electing || has_no_server;
+            if !record.has_failed(&name, around, 0.0) && !is_excused {
                 findings.push(Rule::FalseWords.broken("down", at, format!("{name} worked")));
             }
         }
