@@ -25,7 +25,7 @@ use crate::base::code;
 use crate::base::name::{Name, PeerId, shortened};
 use crate::base::stamp::{Stamp, between, millis};
 use crate::decide::alert::{Alert, AlertTable, Identity, ReplicaProgress};
-use crate::decide::check::{self, Finding, Site, Verdict};
+use crate::decide::check::{self, Finding, ProbableCause, Site, Verdict};
 pub(crate) use crate::message::Availability;
 use crate::message::{CauseKind, State};
 use crate::observe::asset_snapshot::{AccountNames, AssetKey};
@@ -109,8 +109,10 @@ pub(crate) fn reports(
             finding.peer.and_then(|id| group.peer(id)).is_some_and(|peer| peer.answer == Answer::Member)
                 || finding.cause() == Some(CauseKind::PartlyCutOff)
         };
-        // An impact that is only local already says that the streams may work elsewhere.
-        let certain = check::peers_of(findings).filter(|finding| !finding.problem.is_impact_local);
+        // A server without routes serves no other server's clients, and a local impact already claims no more.
+        let certain = check::peers_of(findings).filter(|Finding { problem, .. }| {
+            !problem.is_impact_local && problem.probable_cause != Some(ProbableCause::WithoutRoutes)
+        });
         let running = certain.filter(is_running).filter_map(|finding| finding.peer);
         let running = running.filter(|peer| !online.contains(peer)).collect();
         Some((key.clone(), AssetReport::new(inventory, group, [online, running], names, view.epoch.closed)))

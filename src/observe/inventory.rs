@@ -152,11 +152,12 @@ impl Inventory {
 
     /// Whether all that is wrong with these assets is normal in the first seconds after a server's start.
     pub(crate) fn may_be_starting(&self, placement: &Placement) -> bool {
-        let AssetCondition { flaws, unassigned, stale_voters, .. } = &placement.condition;
-        let is_starting =
-            |state: &ReplicaState| [ReplicaState::Missing, ReplicaState::NoRaftNode].contains(state);
+        let AssetCondition { flaws, unassigned, stale_voters, leaderless, .. } = &placement.condition;
+        let is_starting = |state: &ReplicaState| {
+            [ReplicaState::Missing, ReplicaState::NoRaftNode, ReplicaState::Stopped].contains(state)
+        };
         (*unassigned, *stale_voters) == (0, 0)
-            && flaws.values().any(is_starting)
+            && (*leaderless || flaws.values().any(is_starting))
             && flaws.values().all(|state| is_starting(state) || !state.is_broken())
             && self.unhealthy_for(placement) < Some(BROKEN_AFTER)
     }

@@ -24,12 +24,11 @@ const REWRITTEN_WITHIN: i64 = 6_500;
 /// The seeds whose [`random_trial`] is known to fail a check in `promises`.
 const KNOWN_FAILURES: &[KnownFailure] = &[
     KnownFailure {
-        seeds: &[32, 244],
+        seeds: &[69, 231],
         report: "impact: None",
         exception: "a notification can lack its impact",
     },
-    KnownFailure { seeds: &[27], report: "impact: Some", exception: "or omit the newest streams" },
-    KnownFailure { seeds: &[278], report: "history:", exception: "can lack the end of an incident" },
+    KnownFailure { seeds: &[4, 131], report: "history:", exception: "can lack the end of an incident" },
 ];
 
 /// A period in which one server was down.

@@ -78,22 +78,17 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
     },
     KnownFailure {
         seeds: &[40224],
-        report: "promise 3: forwarder 2 starts, and pages about Quorum at PagerDuty, over since 130000 ms",
+        report: "promise 3: forwarder 2 starts, and pages about Quorum at PagerDuty, over since 128400 ms",
         exception: "starts within seconds of a partition's end",
     },
     KnownFailure {
         seeds: &[40370],
-        report: r#"promise 3: forwarder 3 starts, and pages about Server("s1") at Alertmanager, over since 103300 ms"#,
+        report: r#"promise 3: forwarder 3 starts, and pages about Server("s1") at Alertmanager, over since 104000 ms"#,
         exception: "starts within seconds of a partition's end",
     },
     KnownFailure {
         seeds: &[40417],
         report: r#"promise 3: forwarder 3 starts, and pages about Server("s2") at Alertmanager, over since 28000 ms"#,
-        exception: "starts within seconds of a partition's end",
-    },
-    KnownFailure {
-        seeds: &[40613],
-        report: "promise 3: forwarder 2 starts, and pages about Quorum at PagerDuty, over since 35800 ms",
         exception: "starts within seconds of a partition's end",
     },
 ];

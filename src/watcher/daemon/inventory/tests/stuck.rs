@@ -95,3 +95,15 @@ fn replica_that_was_only_starting_does_not_make_a_stream_down() {
         assert_eq!(catch_up.lacking, (seconds > 1).then_some(1));
     }
 }
+
+#[test]
+fn replica_that_awaits_its_first_election_is_not_called_incomplete() {
+    for (seconds, lacking) in [(1, None), (60, Some(1))] {
+        let mut watcher = with_silent(&[]);
+        watcher.cluster.restarts.push(2);
+        watcher.cluster.change_all("R3", "/cluster/leader", Value::Null);
+        watcher.cluster.store(2, "R3", [0, 0, 0]);
+        watcher.run(seconds + 1);
+        assert_eq!(watcher.report().catch_up[&PeerId::of_server("s2")].lacking, lacking);
+    }
+}

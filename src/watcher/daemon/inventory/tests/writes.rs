@@ -35,7 +35,7 @@ fn severity_of_write_errors_and_stopped_nodes() {
         ),
         (
             &[(1, "R3/c", NO_SPACE), (2, "R3/c", NO_SPACE)],
-            "warning c: APP/R3/c unavailable: s1, s2 cannot write (no space left on device).",
+            "critical c: APP/R3/c unavailable: s1, s2 cannot write (no space left on device).",
         ),
         (&[(2, "R3", UNHEALTHY)], "warning c: APP/R3 degraded: Raft has stopped on s2."),
         (
