@@ -141,7 +141,6 @@ fn path_facts(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Fact
     let sends = !symptoms.still_receive.is_empty() || history.is_flooding(group, peer);
     let is_reachable =
         history.is_within_reach(group, peer) && disconnected_own_server(group, peer, context).is_none();
-    let is_delayed = is_behind_a_catch_up(group, peer, context);
     // A stuck follower can leave its routes idle, which must not resolve its alert after a takeover.
     let was_reported_stuck = || {
         let finding = Finding::new(&super::CHECK, group, Some(peer.id), Verdict::Unknown);
@@ -156,8 +155,8 @@ fn path_facts(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Fact
             lacks_route && leader_hears && meta_104::CHECK.is_chosen(context.rules) && !was_reported_stuck(),
         )
         .with(SlowToRespond, (sends || peer.has_other_sign_of_life()) && is_reachable)
-        .with(Stuck, history.is_stuck(group, peer) && symptoms.is_running() && !is_delayed)
-        .with(DelayedByCatchUp, is_delayed)
+        .with(Stuck, history.is_stuck(group, peer) && symptoms.is_running())
+        .with(DelayedByCatchUp, is_behind_a_catch_up(group, peer, context))
         .with(StillSending, may_miss_heartbeats(peer))
 }
 

@@ -104,8 +104,8 @@ pub(super) enum Fact {
     /// The peer is probably just slow: our requests can reach it, and it is sending on its routes or gives an
     /// [`OtherSignOfLife`].
     SlowToRespond,
-    /// The peer is running, but has not responded for 60 s in which our requests could reach it. This never
-    /// holds together with [`DelayedByCatchUp`].
+    /// The peer is running, but has not responded for 60 s in which our requests could reach it. No
+    /// catch-up delays a response for that long.
     Stuck,
 
     // Facts that `Facts::with_derived` derives from those above.
