@@ -179,8 +179,12 @@ impl InventoryBuilder<'_> {
 
     pub(super) fn add_unlisted(&mut self, key: AssetKey, placement: &Placement) {
         let Placement { members, condition, .. } = placement;
+        // A server that fails to list its assets must stay known to lack this one, or its next list would look like
+        // a deletion.
+        let mut flaws = condition.flaws.clone();
+        flaws.retain(|_, state| [ReplicaState::Missing, ReplicaState::AccountDisabled].contains(state));
         let answering = members.iter().filter(|peer| self.snapshot.servers.contains_key(peer));
-        let mut flaws: BTreeMap<_, _> = answering.map(|peer| (*peer, ReplicaState::Missing)).collect();
+        flaws.extend(answering.map(|peer| (*peer, ReplicaState::Missing)));
         flaws.extend(self.disabled(&key, placement).map(|peer| (peer, ReplicaState::AccountDisabled)));
         let condition =
             AssetCondition { flaws, errors: BTreeMap::new(), leaderless: false, ..condition.clone() };

@@ -164,6 +164,23 @@ fn consumer_that_fails_to_load_pages_while_its_server_reports_it() {
     }
 }
 
+#[test]
+fn asset_that_failed_to_load_is_remembered_through_a_failed_listing() {
+    for asset in ["S", "S/c"] {
+        let mut watcher = watching_files("2.15.4", &[("S", &[3]), ("S/c", &[3]), ("OTHER", &[3])]);
+        watcher.cluster.restarts.push(3);
+        watcher.cluster.assets.remove("S/c");
+        watcher.cluster.changes.extend((asset == "S").then(|| (3, "S".to_owned(), "", Value::Null)));
+        watcher.errors.push((3, asset, "not found"));
+        let mut events = watcher.run(3);
+        watcher.ignores_refresh.insert(3);
+        events.extend(watcher.run(20));
+        watcher.ignores_refresh.clear();
+        events.extend(watcher.run(90));
+        assert_eq!(severities_of("META_107", &events), ["firing critical"], "{asset}");
+    }
+}
+
 /// The server is retired before the next refresh, so only the polls have seen the deletion.
 #[test]
 fn stream_deleted_before_its_server_is_removed_does_not_page() {
