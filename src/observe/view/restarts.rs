@@ -256,7 +256,11 @@ impl Restarts {
         // Ignore a saved server ID that was last confirmed too long ago, because that process may have
         // crashed since. Attributing this stop to it would erase the crash and count the stop twice.
         let earlier = earlier.filter(|earlier| at.since(earlier.confirmed) <= SAME_RUN_WITHIN);
-        self.on_stop(at, peer.id, earlier.as_ref().map_or(&peer.server_id, |earlier| &earlier.run));
+        let run = earlier.as_ref().map_or(&peer.server_id, |earlier| &earlier.run);
+        // Our own last reply can be just as outdated, if another watcher has seen that process replaced.
+        if !self.recent.iter().any(|crash| crash.run == *run) {
+            self.on_stop(at, peer.id, run);
+        }
     }
 
     fn track_leader(&mut self, group: &GroupView, peer: &PeerView, now: Stamp) {

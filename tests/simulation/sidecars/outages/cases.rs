@@ -281,6 +281,32 @@ fn late_report_of_planned_stop_does_not_count_as_crash() {
     }
 }
 
+/// The standby last heard from the process that crashed, and misses the announcement of its successor.
+#[test]
+fn planned_stop_does_not_erase_an_earlier_crash() {
+    for blind_for in [500, 1_500] {
+        let mut trial = Trial::new(8, 2);
+        let standby = 1 - trial.story.active()[0];
+        trial.outage("s1", false, 5_000);
+        trial.pass(4_000);
+        trial.story.nodes[standby].blind = true;
+        trial.outage("s1", false, 5_000);
+        trial.pass(12_000);
+        trial.down("s1", true);
+        trial.pass(blind_for);
+        trial.story.nodes[standby].blind = false;
+        trial.pass(6_000);
+        trial.kill_active();
+        trial.pass(8_000);
+        trial.up();
+        trial.pass(4_000);
+        trial.blackout(|_| ());
+        trial.pass(9_000);
+        trial.outage("s1", false, 5_000);
+        trial.assert_promises_kept();
+    }
+}
+
 /// With seed 11, the outgoing active watcher has missed a server's shutdown event, and hands over
 /// last-response times that are a few seconds old. Its successor must not infer an extra restart.
 #[test]
