@@ -60,16 +60,15 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
 /// whose Raft node has stopped reports its last leader forever, even if that was itself, and META_001 already
 /// covers that server.
 fn is_only_of_offline_peers(group: &GroupView, results: &[Finding]) -> bool {
-    let Some(leader) = group.authority.as_ref().map(|leader| &leader.name) else { return false };
     let faults =
         results.iter().filter(|found| found.check == code::META_001 && found.verdict == Verdict::Fault);
     let offline: BTreeSet<&Name> =
         faults.filter_map(|found| group.peer(found.peer?)?.name.as_ref()).collect();
-    let named = group.named_leaders.iter().filter_map(|(member, named)| Some((member, named.as_ref()?)));
-    let mut others = named.filter(|(_, named)| *named != leader).peekable();
-    others.peek().is_some()
-        && others.all(|(member, named)| {
-            let follows_competing_leader = member != named && group.claimants.contains(named);
-            offline.contains(member) && !follows_competing_leader
-        })
+    let named = || group.named_leaders.iter().filter_map(|(member, named)| Some((member, named.as_ref()?)));
+    let counts = |(member, named): &(&Name, &Name)| {
+        !offline.contains(member) || (member != named && group.claimants.contains(named))
+    };
+    // The leader itself need not have responded, so that one late reply doesn't page.
+    let leaders: BTreeSet<&Name> = named().filter(counts).map(|(_, named)| named).collect();
+    leaders.len() == 1 && named().any(|(_, named)| !leaders.contains(named))
 }
