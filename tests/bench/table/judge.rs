@@ -23,6 +23,8 @@ const IMPAIRED: [Effect; 10] =
 /// How long after a fault's end metawatch may still report it. TCP backs off during a partition, and an election
 /// or a catch-up can follow.
 const SHORTLY: f64 = 45.0;
+/// How long an asset may be down after a stop before that counts as a lost quorum. Elections take less.
+const ELECTION_MAX: f64 = 20.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rule {

@@ -218,8 +218,8 @@ impl System {
     fn command(&self, host: usize, program: impl AsRef<OsStr>, arguments: &str) -> Command {
         let mut command = self.hosts.command(host, program);
         tools::prepare(&mut command, &self.directory);
-        // With more threads, an idle Go program spends most of its CPU time looking for work.
-        command.env("GOMAXPROCS", "1");
+        // Otherwise a nearly idle Go program spends much of its CPU time looking for work and collecting garbage.
+        command.env("GOMAXPROCS", "1").env("GOGC", "400");
         command.args(arguments.split_whitespace()).current_dir(&self.directory);
         command
     }

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{Finding, GONE, IMPAIRED, OFFLINE, Rule, SHORTLY, api_of, family};
+use super::{ELECTION_MAX, Finding, GONE, IMPAIRED, OFFLINE, Rule, SHORTLY, api_of, family};
 use crate::table::record::Effect::*;
 use crate::table::record::{API, Effect, Page, Record, Span, stream_of};
+use crate::table::system::FORWARDER;
 
 const RECEIVERS: [&str; 2] = ["pagerduty", "alertmanager"];
 /// The alerts that say that a whole group is in trouble, or that nobody can tell.
@@ -92,7 +93,9 @@ pub(super) fn missed_outages(record: &Record) -> Vec<Finding> {
                 |page: &Page| fits(page) && (page.check != "META_109" || record.page_names(page, name));
             if !record.was_throughout(stream_of(name), &[Edited], Span(failure.0 + 10.0, due)) {
                 let what = format!("{name} failed on {client} for {:.0} s", failure.length());
-                require(family(name), what, Span(due, due + DELIVERY_MAX), &fits);
+                // A page rightly resolves when the servers are back, although an election may follow.
+                let open_from = due.min(failure.1 - ELECTION_MAX);
+                require(family(name), what, Span(open_from, due + DELIVERY_MAX), &fits);
             }
         }
     }
@@ -123,7 +126,9 @@ fn lost_quorums(record: &Record, domain: &str) -> Vec<Span> {
         // A leader that waits for its disk still has its quorum, so the time for other outages applies.
         let is_hung = record.servers.keys().any(|server| record.was(server, &[DiskHung], *span));
         let is_most_gone = record.for_most(domain, span.0, |peer| record.was_throughout(peer, &GONE, *span));
-        is_most_gone || (record.was_down(&api, *span) && !is_hung)
+        // The only forwarder begins its wait for a heartbeat again after each start.
+        let is_forwarded = !record.was(FORWARDER, &[ForwarderDown], *span);
+        is_forwarded && (is_most_gone || (record.was_down(&api, *span) && !is_hung))
     };
     starts.map(|start| Span(start, start + LOST_QUORUM_MAX)).filter(is_lost).collect()
 }

@@ -2,14 +2,11 @@
 
 use serde_json::Value;
 
-use super::{Finding, IMPAIRED, Rule, asset_name, family};
+use super::{ELECTION_MAX, Finding, IMPAIRED, Rule, asset_name, family};
 use crate::table::each;
 use crate::table::gate::BLIND_FOR;
 use crate::table::record::Effect::*;
-use crate::table::record::{Effect, Loss, Record, Span, Stop, stream_of};
-
-/// How long an asset may be down after a stop before that counts as a lost quorum. Elections take less.
-const ELECTION_MAX: f64 = 20.0;
+use crate::table::record::{Effect, Loss, Record, Span, Stop, Touch, stream_of};
 
 /// Returns what a stop has broken, as a family of assets and a description.
 fn damage(record: &Record, stop: &Stop) -> Vec<(&'static str, String)> {
@@ -62,16 +59,24 @@ pub(super) fn failed_repairs(record: &Record) -> Vec<Finding> {
 
 /// Whether the script had destroyed most replicas, so that the messages were lost whatever anyone stopped.
 fn is_explained_by_faults(record: &Record, loss: &Loss) -> bool {
-    let effects: &[Effect] = if record.assets[&loss.stream].in_memory {
-        &[Crashed, Dead, Removed, WritesFail]
-    } else {
-        &[DataLost, Removed]
-    };
+    let in_memory = record.assets[&loss.stream].in_memory;
+    let effects: &[Effect] =
+        if in_memory { &[Crashed, Dead, Removed, WritesFail] } else { &[DataLost, Removed] };
     let since = Span(loss.acked.min(loss.span.0), loss.span.1);
     // A message whose sequence is reused shows up as lost only after the stream has moved to another server.
     [loss.span.0, loss.acked].into_iter().any(|at| {
         let holders = record.holders(&loss.stream, Span(at, at));
-        2 * holders.iter().filter(|server| record.was(server, effects, since)).count() > holders.len()
+        // A replica in memory needs a while to fill again, and no answer can foresee a fault in that time.
+        let was_overtaken = |stop: &Touch| {
+            let refilling = stop.span.0 - BLIND_FOR..stop.span.1 + ELECTION_MAX;
+            let mut faults = holders.iter().flat_map(|other| record.touches(other, effects));
+            stop.span.overlaps(since) && faults.any(|fault| refilling.contains(&fault.span.0))
+        };
+        let is_destroyed = |server: &str| {
+            record.was(server, effects, since)
+                || (in_memory && record.touches(server, &[Stopped]).any(was_overtaken))
+        };
+        2 * holders.iter().filter(|server| is_destroyed(server)).count() > holders.len()
     })
 }
 

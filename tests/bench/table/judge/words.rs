@@ -85,8 +85,8 @@ pub(super) fn false_impacts(record: &Record) -> Vec<Finding> {
             // An election can be over between two of the application's requests.
             let is_fresh = |it: &Touch| OFFLINE.contains(&it.effect) && (at - 10.0..at).contains(&it.span.0);
             let is_electing = entry["online"].as_u64() > Some(1) && record.touches.iter().any(is_fresh);
-            // So can a restart of the only replica's server.
-            let has_no_server = entry["replicas"] == 1
+            // So can a restart of a server that an R1 or R2 stream needs.
+            let has_no_server = entry["replicas"].as_u64() < Some(3)
                 && record.had_replica_on(&name, &[Stopped, Crashed], Span(at - 2.0, at));
             let is_excused = is_untested || is_edited || is_electing || has_no_server;
             if !record.has_failed(&name, around, 0.0) && !is_excused {
@@ -144,7 +144,10 @@ pub(super) fn false_reasons(record: &Record) -> Vec<Finding> {
             let faults = Vec::from_iter(IMPAIRED.into_iter().filter(|it| *it != Stopped).chain([DataLost]));
             let is_touched = record.had_replica_on(&name, &faults, so_far)
                 || record.was(stream_of(&name), &[Edited], so_far);
-            if entry["broken"] == true && !is_touched && !record.has_failed(&name, *span, 0.0) {
+            // The application can miss the election that follows a stop.
+            let is_electing = record.had_replica_on(&name, &[Stopped], *span);
+            if entry["broken"] == true && !is_touched && !is_electing && !record.has_failed(&name, *span, 0.0)
+            {
                 add("broken", format!("nothing had harmed {name}"));
             }
         }
