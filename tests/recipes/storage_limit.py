@@ -9,11 +9,14 @@ from functools import partial
 import nats
 from recipes import ALL, FIVE, Operator, Recipe
 from saved_streams import publish
-from servers import Failed, until
+from servers import Failed, until, version_of
 from write_errors import STREAMS, finish, wait_for_page
 
 LIMIT, RAISED = "20M", "1G"
 MESSAGE = bytes(100_000)
+# These versions can start their Raft send queue before the system account is set (`setSystemAccount`). The server
+# then sends no Raft messages until its next restart.
+STARTS_CUT_OFF = tuple(f"2.10.{patch}" for patch in range(23, 30))
 
 
 async def add_memory_consumer(operator: Operator) -> None:
@@ -61,10 +64,32 @@ async def resume(operator: Operator) -> None:
         stream.refused = 0
 
 
+async def restart_while_cut_off(operator: Operator, server: str) -> None:
+    """Follows SERVER_019 for a server that has just started. On other versions, such a server fails the recipe."""
+    servers, other = operator.servers, next(name for name in ALL if name != server)
+
+    async def is_in_contact() -> bool:
+        _, answer = await servers.attempt(f"metawatch ok-to-stop {other}")
+        if f"{server} is not keeping up with the meta leader" not in answer:
+            return True
+        if f"META_001: {server} is running, but the leader has lost contact with it" not in answer:
+            return False
+        _, answer = await servers.attempt(f"metawatch ok-to-stop {server}")
+        operator.notes.append(f"{server} started cut off, and was restarted after: {answer.splitlines()[0]}")
+        await servers.stop(server)
+        await servers.start(server)
+        await asyncio.sleep(10)
+        return False
+
+    if version_of(servers.binary) in STARTS_CUT_OFF:
+        await until(f"the meta leader hears from {server}", is_in_contact)
+
+
 async def restart(operator: Operator, server: str) -> None:
     await operator.servers.stop(server)
     await operator.servers.start(server)
     await asyncio.sleep(10)
+    await restart_while_cut_off(operator, server)
 
 
 async def restart_in_allowed_order(operator: Operator, servers: tuple[str, ...], options: str = "") -> None:
@@ -201,6 +226,7 @@ async def fill_during_catch_up(operator: Operator, count: int) -> None:
     await application.writes_again()
     await servers.start("s3")
     await asyncio.sleep(20)
+    await restart_while_cut_off(operator, "s3")
     await asyncio.gather(fill_server(operator, "s1"), fill_server(operator, "s2"))
     await asyncio.sleep(25)
     servers.limits["max_file_store"] = RAISED
