@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use async_nats::connection::State;
 use async_nats::{Client, ConnectOptions, Message};
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -160,6 +160,8 @@ impl Workload {
         let inbox = client.new_inbox();
         let Ok(mut messages) = client.subscribe(inbox.clone()).await else { return };
         loop {
+            // Late answers would otherwise pass for those of later pulls. Their messages are delivered again.
+            while messages.next().now_or_never().flatten().is_some() {}
             let sent = self.recorder.now();
             let pull = async {
                 is_connected(&client).then_some(())?;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::faults::LONG;
 use super::record::{Answer, Effect, Span, Stop, TIMED_ALERT_MAX, is_timed};
-use super::system::{NOT_RUNNING, System, ensure};
+use super::system::{NOT_RUNNING, PATIENCE, System, ensure};
 use super::{each, pause};
 use crate::network::hosts::OUTSIDE;
 
@@ -43,9 +43,13 @@ async fn record_answer(system: &System, server: Option<&str>, words: &str) -> io
 
 /// Waits until a server may stop, for a step that then stops it for good.
 pub(super) async fn wait_for_ok(system: &System, server: &str) -> io::Result<()> {
-    let is_allowed =
-        async || io::Result::Ok(first_ok(system, &[server.to_owned()], 20, |_| true).await?.is_some());
-    system.retry(async |_| ensure(is_allowed().await?, "`ok-to-stop` keeps refusing")).await
+    // The other step of a pair can lose messages, and that page refuses every stop until it expires.
+    let deadline = system.recorder.now() + PATIENCE + TIMED_ALERT_MAX;
+    while first_ok(system, &[server.to_owned()], 20, |_| true).await?.is_none() {
+        ensure(system.recorder.now() < deadline, "`ok-to-stop` keeps refusing")?;
+        pause(0.5).await;
+    }
+    Ok(())
 }
 
 /// Asks about all these servers at once, and returns the first that gets an OK and may be stopped.

@@ -35,7 +35,7 @@ pub(super) const FORWARDER: &str = "forwarder";
 /// The effects under which a server has no process.
 pub(super) const NOT_RUNNING: [Effect; 4] = [Effect::Absent, Effect::Stopped, Effect::Crashed, Effect::Dead];
 /// How long a request is retried. Another step of a pair can take the quorum away for most of that time.
-const PATIENCE: f64 = 450.0;
+pub(super) const PATIENCE: f64 = 450.0;
 
 /// A touch that has begun, by its index in the record.
 #[must_use]
