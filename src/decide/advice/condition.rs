@@ -89,8 +89,8 @@ fn for_full_storage(shown: &str) -> Vec<Advice> {
              so first read `metawatch explain restart`"
         )),
         instruct(
-            "if you restart several full servers, restart the one that is furthest behind last, or messages can \
-             be lost. `nats server stream-check`, run as a system user, shows each replica's last sequence",
+            "restart several full servers only in the order that `metawatch ok-to-stop` allows, or messages can be \
+             lost",
         ),
     ]
 }

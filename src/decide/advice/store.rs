@@ -31,8 +31,9 @@ pub(super) fn for_broken_assets() -> Vec<Advice> {
              first read `metawatch explain META_107`",
         ),
         instruct(
-            "on the server that is missing the replica, check the log for storage limits or a full disk. If it \
-             calls the stream unsupported, that server was downgraded, so start its newer version again",
+            "on the server that is missing the replica, check the log for storage limits, a full disk or a \
+             corrupt state file. If it calls the stream unsupported, that server was downgraded, so start its \
+             newer version again",
         ),
         instruct(
             "stop a server only if `metawatch ok-to-stop SERVER` allows it, and not if it holds the only \

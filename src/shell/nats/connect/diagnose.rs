@@ -91,8 +91,8 @@ pub(super) fn timed_out(server: &ServerAddr, limit: Duration) -> Failure {
     let waited = humantime::format_duration(Duration::from_millis(millis(limit)));
     unreachable(
         format!("no response from {} within {waited}", server.as_url_str()),
-        "check the address, the port and the firewall; the server may also be frozen, or waiting for a \
-         TLS handshake (--tlsfirst)",
+        "check the address, the port and the firewall; the server may also be frozen, out of file \
+         descriptors, or waiting for a TLS handshake (--tlsfirst)",
     )
 }
 
