@@ -87,6 +87,10 @@ pub(super) async fn stop_with_copy(
         }
         let refusal = ask(system, Some(server), 0).await?;
         let blocking = system.recorder.get().answers[refusal].json["blocking"].clone();
+        // After a crash of its other server, an R2 memory stream can't be saved, so the operator gives it up.
+        if each(&blocking).any(|it| it["broken"] == true && it["losses"] == json!(["only_copy_in_memory"])) {
+            return Ok(false);
+        }
         let saved = each(&blocking)
             .filter(|it| it["losses"] == json!(["failing_disk"]) && it["replicas"].as_u64() < Some(3));
         let flags = String::from_iter(
