@@ -66,13 +66,16 @@ func (h heartbeat) seesNoMember() bool {
 
 // A lost site (META_101) can stay down for days, so its alert covers only its own group.
 func (h heartbeat) reportsOutage() bool {
+	isOutage := func(a alert) bool {
+		return a.isCritical() && slices.Contains([]string{"META_001", "META_006", "META_101"}, a.Check)
+	}
 	everyGroupPages := true
 	for _, g := range h.Groups {
-		pages := func(a alert) bool { return a.isCritical() && a.Group == g.Name }
+		pages := func(a alert) bool { return isOutage(a) && a.Group == g.Name }
 		everyGroupPages = everyGroupPages && slices.ContainsFunc(h.Active, pages)
 	}
 	return slices.ContainsFunc(h.Active, func(a alert) bool {
-		return a.isCritical() && (a.Check != "META_101" || everyGroupPages)
+		return isOutage(a) && (a.Check != "META_101" || everyGroupPages)
 	})
 }
 

@@ -33,7 +33,8 @@ const seesNoMember = (beat) =>
 
 /** A lost site (META_101) can stay down for days, so its alert covers only its own group. @param {Heartbeat} beat */
 function reportsOutage(beat) {
-  const critical = beat.active.filter((alert) => alert.severity === "critical");
+  const outages = ["META_001", "META_006", "META_101"];
+  const critical = beat.active.filter((alert) => alert.severity === "critical" && outages.includes(alert.check));
   const everyGroupPages = beat.groups.every((group) => critical.some((alert) => alert.group === group.name));
   return critical.some((alert) => alert.check !== "META_101" || everyGroupPages);
 }

@@ -43,7 +43,8 @@ def sees_no_member(beat: Json) -> bool:
 
 def reports_outage(beat: Json) -> bool:
     # A lost site (META_101) can stay down for days, so its alert covers only its own group.
-    critical = [it for it in beat["active"] if it["severity"] == "critical"]
+    outages = ("META_001", "META_006", "META_101")
+    critical = [it for it in beat["active"] if it["severity"] == "critical" and it["check"] in outages]
     every_group_pages = all(any(it["group"] == group["name"] for it in critical) for group in beat["groups"])
     return any(it["check"] != "META_101" or every_group_pages for it in critical)
 

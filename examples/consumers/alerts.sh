@@ -17,7 +17,7 @@ def sees_no_member: if .left_out.groups then .epoch.heard == 0 else all(.groups[
 
 # A lost site (META_101) can stay down for days, so its alert covers only its own group.
 def reports_outage:
-  (.active | map(select(.severity == "critical"))) as $critical
+  (.active | map(select(.severity == "critical" and (.check | IN("META_001", "META_006", "META_101"))))) as $critical
   | ([.groups[].name] - [$critical[].group] == []) as $every_group_pages
   | any($critical[]; .check != "META_101" or $every_group_pages);
 

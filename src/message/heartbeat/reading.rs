@@ -43,9 +43,11 @@ impl Heartbeat {
 
     /// Whether the watcher can't reach any peer, and has raised no critical alert that reports this outage.
     /// An unreachable site (META_101) can stay down for days, so its alert covers only its own group, and not
-    /// a later outage of the others.
+    /// a later outage of the others. An alert about streams or routes covers no outage of the servers.
     pub(crate) fn is_blind(&self) -> bool {
-        let critical = || self.active.iter().filter(|it| it.severity == Severity::Critical);
+        let is_outage = |check: &str| [code::META_001, code::META_006, code::META_101].contains(&check);
+        let critical =
+            || self.active.iter().filter(|it| it.severity == Severity::Critical && is_outage(&it.check));
         let every_group_pages = self.groups.iter().all(|group| critical().any(|it| it.group == group.name));
         self.no_peer_responds() && !critical().any(|it| it.check != code::META_101 || every_group_pages)
     }
