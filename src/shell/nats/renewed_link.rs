@@ -25,12 +25,10 @@ impl RenewedLink {
         Ok(link)
     }
 
-    /// Returns the previous connection, if it is still connected to the same server as the polling connection.
+    /// Returns the previous connection, if it is still open. The polling connection may have moved to another server
+    /// since, but any server can pass our requests on.
     pub(super) fn take_previous(&mut self) -> Option<Link> {
-        let server_id = self.observing.client.server_info().server_id;
-        self.previous.take().filter(|link| {
-            link.failover_handle().address().is_some() && link.client.server_info().server_id == server_id
-        })
+        self.previous.take().filter(|link| link.failover_handle().address().is_some())
     }
 
     pub(super) fn keep(&mut self, link: Link) {

@@ -245,20 +245,46 @@ async fn server_without_descriptors_blocks_other_stops() {
 async fn pages_when_no_server_has_descriptors() {
     let (mut cluster, app, _) = with_a_stream(Layout::cluster(3).version(Some("2.15.1"))).await;
     let (_watcher, mut events) = watch(&cluster, "s1").await;
+    await_kept_connections(&cluster).await;
+    assert_descriptors_page(&mut cluster, &app, &mut events).await;
+}
+
+/// The watcher's other connections are still on the server that its polling connection has just left.
+#[tokio::test]
+async fn pages_when_descriptors_run_out_after_a_switch_back() {
+    let (mut cluster, app, _) = with_a_stream(Layout::cluster(3).version(Some("2.15.1"))).await;
+    let mut events = connect(&cluster.url("s1"), "admin").await.subscribe("metawatch.alert.>").await.unwrap();
+    cluster.stop("s3").await.unwrap();
+    let urls = [cluster.url("s3"), cluster.url("s1")].join(",");
+    let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &urls, &[]).unwrap();
+    await_kept_connections(&cluster).await;
+    cluster.boot("s3").unwrap();
+    eventually(async || (watcher.log().contains("switched back"), json!(watcher.log()))).await;
+    assert_descriptors_page(&mut cluster, &app, &mut events).await;
+}
+
+/// Waits until the watcher has connected to s1 for a refresh and for its first health checks.
+async fn await_kept_connections(cluster: &Cluster) {
     let admin = Application(connect(&cluster.url("s1"), "admin").await);
-    // The second of these connections is that of the first health checks.
     eventually(async || {
         let filter = json!({"server_name": "s1"});
         let list = admin.request_with_retry("$SYS.REQ.SERVER.PING.CONNZ", &filter).await.unwrap();
         (list.to_string().matches("-inventory").count() == 2, list)
     })
     .await;
+}
+
+async fn assert_descriptors_page(
+    cluster: &mut Cluster,
+    app: &Application,
+    events: &mut async_nats::Subscriber,
+) {
     for server in cluster.names() {
-        if limit_descriptors(&mut cluster, &server, 3).await.is_none() {
+        if limit_descriptors(cluster, &server, 3).await.is_none() {
             return skipped("failed writes, because there is no prlimit");
         }
     }
     app.request("$JS.API.STREAM.LEADER.STEPDOWN.TRACKS", String::new(), Duration::from_secs(1)).await.ok();
-    let event = next_event(&mut events, |it| it["check"] == "META_107" && it["severity"] == "critical").await;
+    let event = next_event(events, |it| it["check"] == "META_107" && it["severity"] == "critical").await;
     assert!(event["summary"].as_str().unwrap().contains("too many open files"), "{event:#}");
 }
