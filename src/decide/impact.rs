@@ -101,7 +101,7 @@ pub(crate) fn reports(
         let findings = check::of_group(findings, key);
         let is_unreachable = || findings.iter().any(|it| it.check == code::META_101 && it.verdict.is_bad());
         let online = if group.heard {
-            online(group, findings, alerts)
+            online(group, findings, alerts, view.epoch.ended_normally())
         } else {
             is_unreachable().then(BTreeSet::new)?
         };
@@ -134,12 +134,17 @@ pub(crate) fn replicas_of(reports: &AssetReports, identity: &Identity) -> Replic
 }
 
 /// Returns the peers that can serve their replicas: those with a sign of life, or with no evidence against
-/// them.
-fn online(group: &GroupView, findings: &[Finding], alerts: &AlertTable) -> BTreeSet<PeerId> {
+/// them. A missing reply is no evidence unless the poll `was_complete`.
+fn online(
+    group: &GroupView,
+    findings: &[Finding],
+    alerts: &AlertTable,
+    was_complete: bool,
+) -> BTreeSet<PeerId> {
     let is_suspect = |finding: &&Finding| {
         finding.verdict.is_bad()
             || finding.verdict == Verdict::Gone
-            || (finding.verdict == Verdict::Unknown && group.quorum_gone())
+            || (finding.verdict == Verdict::Unknown && group.quorum_gone() && was_complete)
             || alerts.get(&Identity::of(finding)).is_some_and(Alert::is_open)
     };
     let suspects: BTreeSet<PeerId> =
@@ -402,7 +407,7 @@ mod tests {
                 script.world.epoch = second;
                 let now = Stamp::new(0, BEGIN_NS).plus(Duration::from_secs(second));
                 let step = play(&script, &mut watcher, second, now).0;
-                let online = online(&step.view.groups[0], &step.findings, watcher.alert_table());
+                let online = online(&step.view.groups[0], &step.findings, watcher.alert_table(), true);
                 assert!(second < 12 || online.len() == expected, "{online:?} after {second} s");
             }
         }

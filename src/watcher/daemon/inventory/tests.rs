@@ -267,6 +267,22 @@ fn partition_reports_streams_down_on_watchers_side() {
     assert!(Watcher::after_a_crash().1.iter().all(|event| event["local_impact"].is_null()));
 }
 
+/// That happens when the watcher's own server stops during a poll.
+#[test]
+fn poll_that_is_cut_short_reports_no_stream_as_down() {
+    use crate::observe::epoch::Ended;
+    for (ended, is_down) in [(Ended::Deadline, true), (Ended::Disconnected, false)] {
+        let mut watcher = Watcher::new(world());
+        watcher.run(3);
+        watcher.cluster.mute.extend([3, 4, 5]);
+        let mut epoch =
+            watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
+        epoch.ended = ended;
+        watcher.pipeline.step(&epoch);
+        assert_eq!(watcher.names(Availability::Unavailable).contains(&"APP/R3".to_owned()), is_down);
+    }
+}
+
 #[test]
 fn refresh_distinguishes_offline_from_deleted_streams() {
     let (mut watcher, _) = Watcher::after_a_crash();
