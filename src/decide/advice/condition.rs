@@ -89,8 +89,7 @@ fn for_full_storage(shown: &str) -> Vec<Advice> {
              so first read `metawatch explain restart`"
         )),
         instruct(
-            "restart several full servers only in the order that `metawatch ok-to-stop` allows, or messages can be \
-             lost",
+            "restart each full server only when `metawatch ok-to-stop SERVER` allows it, or messages can be lost",
         ),
     ]
 }
