@@ -191,9 +191,9 @@ fn for_impaired_watcher() -> Vec<Advice> {
     vec![
         instruct("run `metawatch doctor` on the host of the watcher, with the same flags"),
         instruct("do not restart the watcher until that succeeds, because it may be unable to reconnect"),
-        run_metawatch(
-            "if a server logs `too many open files`, don't restart it, because that can delete its streams",
-            "explain open-files",
+        instruct(
+            "if a server logs `too many open files`, a restart can delete its streams, so first read \
+             `metawatch explain open-files`",
         ),
     ]
 }
