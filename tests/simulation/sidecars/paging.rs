@@ -52,6 +52,11 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
         exception: "pages only after a leader has missed it",
     },
     KnownFailure {
+        seeds: &[40245, 40348],
+        report: "promise 1: no page about",
+        exception: "a watcher that starts first allows 10 seconds for an election",
+    },
+    KnownFailure {
         seeds: &[40023],
         report: "promise 1: the page about Leaf has ended at PagerDuty",
         exception: "the only running watcher has lost its state",
