@@ -139,6 +139,8 @@ pub(crate) const LED_MIN: Duration = Duration::from_secs(2);
 pub(crate) const STANDSTILL_MIN: Duration = Duration::from_secs(3);
 /// How long a server's "storage is full" report stays valid if its JetStream keeps running.
 pub(crate) const STORAGE_SAID_MAX: Duration = Duration::from_secs(10);
+/// How far two timestamps from different hosts may be apart although they describe the same moment.
+pub(crate) const CLOCK_MARGIN: Duration = Duration::from_secs(5);
 /// For this long after its start, a server may be catching up with its streams.
 pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(120);
 /// How long catch-up traffic can delay a running server's replies to both metawatch and the leader (measured:

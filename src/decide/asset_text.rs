@@ -84,6 +84,8 @@ pub(super) fn describe_condition(
         .map(|(peer, state)| with_error(describe_replica(&label(*peer), *state), condition.errors.get(peer)));
     let mut parts: Vec<String> = flaws.collect();
     parts.sort();
+    let reused = |until| format!("its replicas hold different messages up to sequence {}", thousands(until));
+    parts.extend(condition.reused_until.map(reused));
     parts.extend(describe_membership(members, condition.unassigned, condition.stale_voters));
     leader.into_iter().chain(parts).reduce(|all, part| all + "; " + &part)
 }

@@ -29,6 +29,7 @@ pub(crate) use task_health::{RecurringTask, TaskHealth};
 use super::asset_snapshot::{AccountNames, AssetKey, MetaLog};
 use super::replication::{AssetCondition, ReplicaState};
 use crate::base::name::{Name, PeerId};
+use crate::base::rules::CLOCK_MARGIN;
 use crate::base::stamp::between;
 use crate::observe::view::{ClusterView, PeerView};
 
@@ -38,9 +39,6 @@ pub(crate) const PEERS_MAX: usize = 256;
 pub(crate) const BROKEN_AFTER: Duration = Duration::from_secs(30);
 /// How long a message loss keeps being reported.
 pub(crate) const LOSS_SHOWN: Duration = Duration::from_secs(600);
-
-/// How far two timestamps from different hosts may be apart although they describe the same moment.
-const CLOCK_MARGIN: Duration = Duration::from_secs(5);
 
 /// Whether the system has more than [`PEERS_MAX`] peers.
 pub(crate) fn is_too_large(view: &ClusterView) -> bool {

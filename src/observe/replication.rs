@@ -313,7 +313,8 @@ impl<'a> Evidence<'a> {
         let is_replicated = members.len() > 1 || (settings.replicas > 1 && !members.iter().any(is_alone));
         let leader = leader_of(asset, is_replicated);
         let comparison = Comparison::of(before, asset, latest.began.since(earlier.began))
-            .excusing(settings.retention, |peer| self.has_missed_removals(peer, leader, members.len()));
+            .excusing(settings.retention, |peer| self.has_missed_removals(peer, leader, members.len()))
+            .with_outdated(asset, leader, settings);
         let judge = |peer| (peer, self.replica(peer, leader, target, comparison.gap(peer), is_replicated));
         let mut replicas: BTreeMap<PeerId, JudgedReplica> = members.iter().copied().map(judge).collect();
         if let Some(leader) = leader.filter(|_| sequence == target && key.consumer.is_none()) {

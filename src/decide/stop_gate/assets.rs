@@ -350,6 +350,10 @@ impl<'a> RemainingReplicas<'a> {
         match self.list_by_states(stop) {
             Some(DecisionList::Blocking) => Some(DecisionList::Blocking),
             _ if self.elects_a_laggard || (has_loss && stop.keep_messages) => Some(DecisionList::Blocking),
+            // After its own restart, an outdated replica would pass for a rebuilt one, and could then be elected.
+            _ if self.is_touched && self.asset.comparison.reused_until.is_some() => {
+                Some(DecisionList::Blocking)
+            }
             _ if self.fallen_from.is_some() => Some(DecisionList::Changing),
             // A file stream accepts no writes while it is interrupted, so its fullest replica returns as it was.
             Some(DecisionList::Interrupted) if !self.asset.in_memory => Some(DecisionList::Interrupted),
@@ -420,7 +424,10 @@ impl<'a> RemainingReplicas<'a> {
         let flawed = self.staying.iter().filter(|(_, own)| {
             own.state != ReplicaState::InSync || own.is_observer || self.fullest.is_some()
         });
-        let because: BTreeSet<String> = flawed.map(|(peer, own)| self.why(evidence, *peer, own)).collect();
+        let is_outdated = |peer| asset.comparison.reused_until.is_some() && asset.comparison.is_foreign(peer);
+        let outdated = asset.replicas.iter().filter(|(peer, _)| is_outdated(**peer));
+        let named = flawed.map(|(peer, own)| (peer, own)).chain(outdated);
+        let because: BTreeSet<String> = named.map(|(peer, own)| self.why(evidence, *peer, own)).collect();
         let membership = describe_membership(members, size - members, asset.voters - members);
         let fallen = self.fallen_from.map(|earlier| describe_fall(earlier, asset.sequence));
         let laggards = self.laggards.iter().map(|peer| {

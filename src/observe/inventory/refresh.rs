@@ -228,7 +228,9 @@ impl<'a> InventoryBuilder<'a> {
         let has_failed = |it: &&Placement| {
             let needs_restart =
                 |state: &ReplicaState| state.cannot_write() || *state == ReplicaState::AccountDisabled;
-            has_lasting_gap(it) || it.condition.flaws.values().any(needs_restart)
+            has_lasting_gap(it)
+                || it.condition.reused_until.is_some()
+                || it.condition.flaws.values().any(needs_restart)
         };
         let failed = refresh.before.placements.iter().filter(has_failed);
         let Inventory { orphans, continuity, taken_ns, .. } = &refresh.before;
@@ -289,20 +291,7 @@ impl<'a> InventoryBuilder<'a> {
         condition
             .flaws
             .extend(self.still_disabled(asset, placement).map(|peer| (peer, ReplicaState::AccountDisabled)));
-        // Keep reporting a known gap for as long as the replica has fewer messages. The gap cannot always be
-        // proven again, because a consumer's leader may move to the incomplete replica. After a server
-        // restart, require new proof, because the replica may have been rebuilt.
-        let with_gaps = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Gap);
-        for (peer, state) in with_gaps.filter(|(peer, _)| asset.may_be_short(**peer)) {
-            let has_stayed =
-                self.snapshot.servers.get(peer).is_some_and(|it| self.refresh.has_stayed(*peer, &it.run));
-            if has_stayed && asset.replicas.contains_key(peer) {
-                let flaw = condition.flaws.entry(*peer).or_insert(*state);
-                // A known gap in the replica's messages overrides transient states, so that brief lag doesn't
-                // erase it.
-                *flaw = if flaw.is_broken() { *flaw } else { *state };
-            }
-        }
+        self.keep_gaps(asset, placement, &mut condition);
         let failed = earlier
             .flaws
             .iter()
@@ -323,6 +312,30 @@ impl<'a> InventoryBuilder<'a> {
             }
         }
         condition
+    }
+
+    /// Keeps a known gap for as long as the replica has fewer messages, or the stream has a reused sequence. A gap
+    /// cannot always be proven again, because a consumer's leader may move to the incomplete replica. A restart of its
+    /// server needs new proof, because the replica may have been rebuilt.
+    fn keep_gaps(&self, asset: &JudgedAsset<'_>, before: &Placement, condition: &mut AssetCondition) {
+        let (earlier, is_same_stream) = (&before.condition, Some(asset.created_ns) < before.since_ns);
+        let reused_until = earlier.reused_until.filter(|it| *it >= asset.first_sequence && is_same_stream);
+        let with_gaps = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Gap);
+        for (peer, _) in with_gaps.filter(|(peer, _)| asset.replicas.contains_key(peer)) {
+            let has_stayed =
+                self.snapshot.servers.get(peer).map(|it| self.refresh.has_stayed(*peer, &it.run));
+            let is_kept = match reused_until {
+                // Nothing would prove this gap again, so a failed listing must not end it.
+                Some(_) => has_stayed != Some(false),
+                None => has_stayed == Some(true) && asset.may_be_short(*peer),
+            };
+            if is_kept {
+                let flaw = condition.flaws.entry(*peer).or_insert(ReplicaState::Gap);
+                // A known gap overrides transient states, so that brief lag doesn't erase it.
+                *flaw = if flaw.is_broken() { *flaw } else { ReplicaState::Gap };
+                condition.reused_until = condition.reused_until.max(reused_until);
+            }
+        }
     }
 
     fn add_listed(&mut self, asset: &JudgedAsset<'_>, later: &AssetSnapshot) {

@@ -26,6 +26,9 @@ pub(crate) struct AssetCondition {
     pub(crate) stale_voters: usize,
     /// Whether the asset has no working leader although enough replicas run to elect one.
     pub(crate) leaderless: bool,
+    /// The last sequence under which a replica with a gap holds an old message instead of the stream's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reused_until: Option<u64>,
 }
 
 impl AssetCondition {
@@ -40,6 +43,7 @@ impl AssetCondition {
             unassigned: asset.configured.saturating_sub(asset.replicas.len()),
             stale_voters: asset.voters - asset.replicas.len(),
             leaderless: asset.is_stuck,
+            reused_until: asset.comparison.reused_until,
         }
     }
 

@@ -22,7 +22,8 @@ use std::time::Duration;
 
 use crate::base::name::PeerId;
 use crate::observe::asset_snapshot::{
-    Asset, AssetSnapshot, ListDetail, ReplicaCounts, Retention, SampleScope, StreamSample,
+    Asset, AssetSnapshot, ListDetail, Replica, ReplicaCounts, Retention, SampleScope, StreamSample,
+    StreamSettings,
 };
 
 /// The maximum number of extra rounds of message counts (samples) that follow the two snapshots.
@@ -63,6 +64,8 @@ pub(crate) struct Comparison {
     shortfalls: BTreeMap<(PeerId, PeerId), Shortfall>,
     /// The replicas that hold other messages under the same sequences.
     foreign: BTreeSet<PeerId>,
+    /// The last sequence of an outdated follower, up to which no count will show its gap.
+    pub(crate) reused_until: Option<u64>,
     /// Whether the next sample must include consumers, or only streams; `None` if no more samples are needed.
     next_sample: Option<ListDetail>,
     pub(crate) difference: Option<Difference>,
@@ -109,8 +112,28 @@ impl Comparison {
         let next_sample = unsettled.into_iter().map(|(.., detail)| detail).max();
         let is_unclear = next_sample.is_some() && !asset.samples.is_empty();
         let foreign = foreign::replicas(before, asset);
-        Self { shortfalls, foreign, next_sample, difference: is_unclear.then_some(Difference::Unclear) }
+        let difference = is_unclear.then_some(Difference::Unclear);
+        Self { shortfalls, foreign, reused_until: None, next_sample, difference }
             .with_largest_difference(before.settings.retention)
+    }
+
+    /// Adds the followers of this leader that are [outdated](foreign::outdated).
+    pub(super) fn with_outdated(
+        mut self,
+        stream: &Asset,
+        leader: Option<&Replica>,
+        settings: StreamSettings,
+    ) -> Self {
+        for own in leader.into_iter().flat_map(|leader| foreign::outdated(stream, leader, settings)) {
+            self.add_outdated(own.server, own.sequence);
+        }
+        self
+    }
+
+    /// Records that a replica holds old messages under sequences up to this one, which the stream has used again.
+    pub(crate) fn add_outdated(&mut self, peer: PeerId, until: u64) {
+        self.foreign.insert(peer);
+        self.reused_until = self.reused_until.max(Some(until));
     }
 
     /// Treats the extra messages on these servers as a difference, instead of proof that another replica has a gap.

@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::has_working_quorum;
 use crate::base::name::{Name, PeerId};
+use crate::base::rules::CLOCK_MARGIN;
 use crate::base::stamp::between;
 use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot};
-use crate::observe::inventory::CLOCK_MARGIN;
+
 use crate::observe::replication::{JudgedAsset, ReplicaState, judge};
 
 /// How long after it was last seen a vanished stream's record is kept.

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::data_loss::GoneStream;
 use super::{InventoryBuilder, InventoryRefresh};
 use crate::base::name::PeerId;
+use crate::base::rules::CLOCK_MARGIN;
 use crate::base::stamp::between;
 use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, TargetServer, UnlistedStreamHealth};
-use crate::observe::inventory::{BROKEN_AFTER, CLOCK_MARGIN, LostStream, Placement};
+use crate::observe::inventory::{BROKEN_AFTER, LostStream, Placement};
 use crate::observe::replication::{AssetCondition, JudgedAsset, ReplicaState};
 
 /// How many streams are asked about for an account without JetStream. One may just have been deleted, but each request

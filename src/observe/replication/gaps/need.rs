@@ -83,12 +83,12 @@ pub(super) fn others_agree(
 /// sequence that the backlogs can include.
 fn awaited(stream: &Asset, sample: &StreamSample) -> Option<(u64, u64)> {
     let reported = sample.backlogs.as_ref()?.iter().filter_map(|(name, it)| Some((name, (*it)?.messages())));
-    let mut backlogs: Vec<_> = reported.filter(|(_, backlog)| *backlog > 0).collect();
+    // A busy replica may not have a consumer yet that is newer than the snapshot, and then skips its first messages.
+    let mut backlogs: Vec<_> =
+        reported.filter(|(name, backlog)| *backlog > 0 && stream.backlogs.contains_key(*name)).collect();
     backlogs.sort_by_key(|(_, backlog)| Reverse(*backlog));
     let (mut counted, mut total) = (Filters::default(), 0_u64);
     for (name, backlog) in backlogs {
-        // A consumer that was created after the snapshot has unknown filters, so assume that it matches every
-        // subject.
         let filters = stream.consumer_filters.get(name).map_or(">", |filters| filters).split(' ');
         if !filters.clone().any(|filter| counted.overlap(filter)) {
             filters.for_each(|filter| counted.insert(filter));

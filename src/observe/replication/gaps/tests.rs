@@ -544,6 +544,45 @@ fn detects_streams_that_are_mirrored_or_sourced() {
 }
 
 #[test]
+fn short_lived_consumers_prove_no_gap() {
+    for (is_short_lived, with_gaps) in [(true, vec![]), (false, vec![3])] {
+        let found = compare(interest, |cluster, list| {
+            let last = 3_000 + 10 * list as u64;
+            store(cluster, [[1, last, 700], [1, last, 700], [1, last, 595]]);
+            if is_short_lived {
+                cluster.change_all("S", "/consumer_detail/0/name", format!("watch{list}"));
+            }
+        });
+        assert_eq!(found.with_gaps, with_gaps);
+    }
+}
+
+#[test]
+fn follower_that_is_ahead_with_older_messages_is_outdated() {
+    let recreated: Edit = |cluster| cluster.change(3, "S", "/created", "2019-01-01T00:00:00Z");
+    for (what, edit, older_by, with_gaps) in [
+        ("the leader reuses its sequences", (|_| {}) as Edit, 30, vec![3]),
+        ("the leader is applying its log", |_| {}, 0, vec![]),
+        ("the clocks differ", |_| {}, 2, vec![]),
+        (
+            "the leader dates a skipped sequence",
+            |cluster| cluster.change_all("S", "/config/retention", "interest"),
+            30,
+            vec![],
+        ),
+        ("the stream was created again", recreated, 30, vec![]),
+    ] {
+        let setup = |cluster: &mut FakeCluster| {
+            store(cluster, [[1, 900, 900], [1, 900, 900], [1, 1_000, 1_000]]);
+            cluster.change_all("S", "/state/last_ts", cluster.ago(0));
+            cluster.change(3, "S", "/state/last_ts", cluster.ago(older_by));
+            edit(cluster);
+        };
+        assert_eq!(compare(setup, |_, _| {}).with_gaps, with_gaps, "{what}");
+    }
+}
+
+#[test]
 fn first_timestamps_after_a_purge_are_compared_only_from_2_11_7_on() {
     for (version, first, with_gaps) in
         [("2.10.25", 500, vec![]), ("2.11.7", 500, vec![3]), ("2.10.25", 1, vec![3])]

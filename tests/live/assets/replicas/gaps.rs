@@ -129,6 +129,55 @@ async fn replica_missing_unconsumed_jobs_blocks_server_stop() {
     site.consume(JOBS, 2 * block + 1..=total).await;
 }
 
+/// As after a power cut, all Raft logs are set back, and only s3 has kept the latest messages.
+#[tokio::test]
+async fn outdated_replica_blocks_stops_until_it_is_rebuilt() {
+    let mut site = Site::start(Layout::cluster(3), "2.15.1").await;
+    site.app = Application(connect(&site.cluster.url("s1"), "app").await);
+    let publish = async |site: &Site, count| site.app.fill(&[(TRACKS.to_owned(), 0)], count).await.unwrap();
+    let with_all_stopped = async |site: &mut Site, script: &str| {
+        site.counts(TRACKS).await;
+        for server in SERVERS {
+            site.cluster.stop(server).await.unwrap();
+        }
+        let mut shell = tokio::process::Command::new("sh");
+        assert!(
+            shell.args(["-ec", script]).current_dir(site.cluster.dir()).status().await.unwrap().success()
+        );
+        ["s1", "s2"].into_iter().for_each(|server| site.cluster.boot(server).unwrap());
+        site.holders(TRACKS).await;
+    };
+    site.stream(TRACKS, json!({"num_replicas": 3}), 100).await;
+    with_all_stopped(&mut site, "for s in s1 s2 s3; do cp -a $s/js $s/old; done").await;
+    site.cluster.boot("s3").unwrap();
+    publish(&site, 100).await;
+    let set_back = "rm -r s3/old/jetstream/APP; mv s3/js/jetstream/APP s3/old/jetstream
+        for s in s1 s2 s3; do rm -r $s/js; mv $s/old $s/js; done";
+    with_all_stopped(&mut site, set_back).await;
+    // The proof is a message that is newer than the old ones by more than any clock skew.
+    sleep(Duration::from_secs(6)).await;
+    site.app.request_with_retry(TRACKS, &json!("new")).await.unwrap();
+    let (_watcher, mut events) = site.watch("s1", TRACKS).await;
+    site.cluster.boot("s3").unwrap();
+    next_event(&mut events, |event| event.to_string().contains("hold different messages")).await;
+
+    publish(&site, 200).await;
+    assert_eq!(site.counts(TRACKS).await, [301; 3]);
+    for server in SERVERS {
+        site.expect_blocking(server, TRACKS, "s3 is missing messages that another replica has, and holds")
+            .await;
+    }
+    let block = site.cluster.stream_dir("s3", TRACKS).join("msgs/1.blk");
+    let has_new_message = || String::from_utf8_lossy(&fs::read(&block).unwrap()).contains("\"new\"");
+    assert!(!has_new_message());
+    allowed(&site.urls, ADMIN, &format!("s3 --ignore APP/{TRACKS}")).await;
+    site.cluster.stop("s3").await.unwrap();
+    fs::remove_dir_all(site.cluster.stream_dir("s3", TRACKS)).unwrap();
+    site.cluster.boot("s3").unwrap();
+    allowed(&site.urls, ADMIN, "s1").await;
+    assert!(has_new_message());
+}
+
 /// Assertions on the results of `ok-to-stop`.
 impl Site {
     async fn expect_stop_allowed(&self, server: &str) {

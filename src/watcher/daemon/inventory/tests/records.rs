@@ -226,3 +226,56 @@ fn newcomers_do_not_hide_a_loss_that_they_never_noticed() {
     old.pipeline.keeper().add_displaced(newcomer.pipeline.keeper().inventories().clone());
     assert_eq!(losses(&mut old, 15), PAGE);
 }
+
+/// Returns a watcher that has seen a power cut set s1 and s2 back, but not s3, and then all of them reach 1,100.
+fn with_an_outdated_replica() -> Watcher {
+    let mut watcher = watching_files("2.15.4", &[("S", &[1, 2, 3])]);
+    watcher.cluster.restarts.extend([1, 2, 3]);
+    for server in [1, 2] {
+        watcher.cluster.store(server, "S", [1, 950, 950]);
+        watcher.cluster.change(server, "S", "/state/last_ts", watcher.cluster.ago(0));
+    }
+    watcher.run(5);
+    store_everywhere(&mut watcher.cluster, "S", 1_100);
+    watcher.cluster.change_all("S", "/state/last_ts", watcher.cluster.ago(0));
+    assert_eq!(severities_of("META_107", &watcher.run(60)), ["firing warning"]);
+    watcher.cluster.now = watcher.cluster.now.plus(Duration::from_secs(600));
+    watcher.run(10);
+    watcher
+}
+
+#[test]
+fn outdated_replica_blocks_every_stop_after_the_counts_agree() {
+    let mut watcher = with_an_outdated_replica();
+    watcher.ignores_refresh.insert(3);
+    watcher.run(310);
+    watcher.ignores_refresh.clear();
+    let mut standby = watcher.successor();
+    standby.run(60);
+    for server in 1..=3 {
+        let (safety, text) = standby.ok_to_stop(&stop(server));
+        assert_eq!(safety, Safety::Unsafe, "{text}");
+        assert!(text.contains("s3 is missing messages") && text.contains("in their place"), "{text}");
+    }
+    assert_eq!(standby.ok_to_stop(&StopRequest { ignore: vec!["APP/S".into()], ..stop(3) }).0, Safety::Safe);
+}
+
+#[test]
+fn outdated_replica_is_forgotten_with_its_messages() {
+    type Repair = fn(&mut FakeCluster);
+    let repairs: [(&str, Repair); 4] = [
+        ("rebuilt", |cluster| cluster.restarts.push(3)),
+        ("scaled down", |cluster| drop(cluster.assets.insert("S".into(), vec![1]))),
+        ("consumed", |cluster| (1..=3).for_each(|server| cluster.store(server, "S", [1_001, 1_100, 100]))),
+        ("created again", |cluster| {
+            cluster.change_all("S", "/created", cluster.ago(0));
+            store_everywhere(cluster, "S", 5);
+        }),
+    ];
+    for (what, repair) in repairs {
+        let mut watcher = with_an_outdated_replica();
+        repair(&mut watcher.cluster);
+        assert_eq!(severities_of("META_107", &watcher.run(310)), ["resolved warning"], "{what}");
+        assert_eq!(watcher.ok_to_stop(&stop(2)).0, Safety::Safe, "{what}");
+    }
+}
