@@ -167,15 +167,18 @@ async fn outdated_replica_blocks_stops_until_it_is_rebuilt() {
         site.expect_blocking(server, TRACKS, "s3 is missing messages that another replica has, and holds")
             .await;
     }
-    let block = site.cluster.stream_dir("s3", TRACKS).join("msgs/1.blk");
-    let has_new_message = || String::from_utf8_lossy(&fs::read(&block).unwrap()).contains("\"new\"");
+    let blocks = site.cluster.stream_dir("s3", TRACKS).join("msgs");
+    let has_new_message = || {
+        let mut files = fs::read_dir(&blocks).unwrap().filter_map(|file| fs::read(file.ok()?.path()).ok());
+        files.any(|bytes| String::from_utf8_lossy(&bytes).contains("\"new\""))
+    };
     assert!(!has_new_message());
     allowed(&site.urls, ADMIN, &format!("s3 --ignore APP/{TRACKS}")).await;
     site.cluster.stop("s3").await.unwrap();
     fs::remove_dir_all(site.cluster.stream_dir("s3", TRACKS)).unwrap();
     site.cluster.boot("s3").unwrap();
     allowed(&site.urls, ADMIN, "s1").await;
-    assert!(has_new_message());
+    eventually(async || (has_new_message(), json!("s3 still lacks the new message"))).await;
 }
 
 /// Assertions on the results of `ok-to-stop`.
