@@ -391,13 +391,24 @@ impl<'a> RemainingReplicas<'a> {
             (asset.in_memory && asset.has_messages) || asset.change == Some(Change::Created);
         is_touched.then_some(if size >= REPLICATED {
             DecisionList::Changing
-        } else if stop.strict || self.stops_last_complete_replica || (self.loses_messages && must_keep) {
+        } else if stop.strict
+            || self.stops_last_complete_replica
+            || (self.loses_messages && must_keep)
+            || self.ends_elections()
+        {
             DecisionList::Blocking
         } else if is_changing && may_be_in_memory && must_keep {
             DecisionList::Changing
         } else {
             DecisionList::Interrupted
         })
+    }
+
+    /// Whether the stop would leave the asset without a leader for good. A replica that restarts with an empty log
+    /// counts in an election only if every voter takes part, and a stale voter never does (measured on 2.12.8).
+    fn ends_elections(&self) -> bool {
+        let JudgedAsset { log_in_memory, has_leader, voters, .. } = *self.asset;
+        log_in_memory && has_leader && voters > self.size && !self.staying.is_empty()
     }
 
     /// Whether a replica with a gap remains, and could become leader when another replica stops.

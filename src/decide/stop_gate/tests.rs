@@ -196,6 +196,18 @@ fn quorum_counts_raft_voters() {
 }
 
 #[test]
+fn stale_voter_blocks_the_servers_of_an_r2_memory_stream() {
+    for (storage, voters, server, safety) in
+        [("memory", 3, 1, Unsafe), ("memory", 3, 3, Safe), ("memory", 2, 1, Safe), ("file", 3, 1, Safe)]
+    {
+        let voters = Some([("S".to_owned(), voters)].into());
+        let mut cluster = FakeCluster { version: "2.12.8", voters, ..FakeCluster::new(3, &[("S", &[1, 2])]) };
+        cluster.change_all("S", "/config/storage", storage);
+        assert_eq!(ask(&cluster, &stop(&[server])).safety(), safety, "{storage}, s{server}");
+    }
+}
+
+#[test]
 fn short_lived_consumers_do_not_block_stop() {
     let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/watch", &[2])]);
     let strict = StopRequest { strict: true, ..stop(&[2]) };

@@ -250,6 +250,10 @@ pub(super) async fn retire_server(system: &System, servers: &[String]) -> io::Re
         system.mark(Effect::Removed, servers).await?;
         let _for_good = system.begin(Effect::Absent, servers).await?;
         system.end(stopped).await?;
+        if !can_evacuate {
+            // The move can leave a stale voter, which `stale-voters` removes with an edit.
+            system.edit("R2_MEMORY", json!({"description": "edited"})).await?;
+        }
         system.end(edited).await
     };
     protecting_interest(system, work).await
