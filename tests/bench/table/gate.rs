@@ -86,16 +86,18 @@ pub(super) async fn stop_with_copy(
             return Ok(false);
         }
         let refusal = ask(system, Some(server), 0).await?;
-        let blocking = system.recorder.get().answers[refusal].json["blocking"].clone();
+        let [blocking, changing] =
+            ["blocking", "changing"].map(|list| system.recorder.get().answers[refusal].json[list].clone());
         // After a crash of its other server, an R2 memory stream can't be saved, so the operator gives it up.
         if each(&blocking).any(|it| it["broken"] == true && it["losses"] == json!(["only_copy_in_memory"])) {
             return Ok(false);
         }
         let saved = each(&blocking)
             .filter(|it| it["losses"] == json!(["failing_disk"]) && it["replicas"].as_u64() < Some(3));
-        let flags = String::from_iter(
-            saved.map(|it| format!(" --ignore=APP/{}", it["stream"].as_str().unwrap_or_default())),
-        );
+        let fuller = each(&changing).filter(|it| it["may_have_holes"] == true && it["broken"] == true);
+        let flag = |name, it: &Value| format!(" --{name}=APP/{}", it["stream"].as_str().unwrap_or_default());
+        let flags = saved.map(|it| flag("ignore", it)).chain(fuller.map(|it| flag("accept-difference", it)));
+        let flags = String::from_iter(flags);
         let answer = record_answer(system, Some(server), &format!("ok-to-stop {server}{flags}")).await?;
         let is_allowed = system.recorder.get().answers[answer].json["code"] == 0;
         let has_stopped = is_allowed && stop_for(system, server, answer, &repair).await?;
