@@ -277,7 +277,11 @@ impl<'a> InventoryBuilder<'a> {
     }
 
     fn place(&mut self, key: AssetKey, members: BTreeSet<PeerId>, condition: AssetCondition) {
-        let since_ns = (!condition.is_healthy()).then(|| self.since_ns(&key, condition.is_broken()));
+        // The repair of a gap passes through other faults, which must not inherit its age.
+        let has_gap_ended =
+            !condition.has_gap() && self.failed.get(&key).is_some_and(|it| it.condition.has_gap());
+        let since_ns = if has_gap_ended { self.now_ns } else { self.since_ns(&key, condition.is_broken()) };
+        let since_ns = (!condition.is_healthy()).then_some(since_ns);
         self.placements.entry((members, condition, since_ns)).or_default().add(key);
     }
 

@@ -181,6 +181,20 @@ fn asset_that_failed_to_load_is_remembered_through_a_failed_listing() {
     }
 }
 
+/// Scaling a stream down and up replaces its followers, which are missing for a moment.
+#[test]
+fn repair_of_a_gap_pages_only_if_the_stream_stays_down() {
+    for (seconds, expected) in [(10, &[][..]), (45, &["firing critical"])] {
+        let mut watcher = watching_files("2.15.4", &STREAMS);
+        watcher.cluster.store(3, "R3", [1, 1_000, 917]);
+        watcher.cluster.restarts.push(3);
+        assert_eq!(severities_of("META_107", &watcher.run(60)), ["firing warning"]);
+        watcher.cluster.changes.retain(|(server, stream, ..)| *server == 1 || stream != "R3");
+        (2..=3).for_each(|server| watcher.cluster.change(server, "R3", "", Value::Null));
+        assert_eq!(severities_of("META_107", &watcher.run(seconds)), expected);
+    }
+}
+
 /// The server is retired before the next refresh, so only the polls have seen the deletion.
 #[test]
 fn stream_deleted_before_its_server_is_removed_does_not_page() {
