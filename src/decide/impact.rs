@@ -23,6 +23,7 @@ pub(crate) use published::{PublishedImpacts, carries_impact};
 
 use crate::base::code;
 use crate::base::name::{Name, PeerId, shortened};
+use crate::base::rules::SILENT_EPOCHS_MIN;
 use crate::base::stamp::{Stamp, between, millis};
 use crate::decide::alert::{Alert, AlertTable, Identity, ReplicaProgress};
 use crate::decide::check::{self, Finding, ProbableCause, Site, Verdict};
@@ -101,7 +102,7 @@ pub(crate) fn reports(
         let findings = check::of_group(findings, key);
         let is_unreachable = || findings.iter().any(|it| it.check == code::META_101 && it.verdict.is_bad());
         let online = if group.heard {
-            online(group, findings, alerts, view.epoch.ended_normally())
+            online(group, findings, alerts)
         } else {
             is_unreachable().then(BTreeSet::new)?
         };
@@ -134,17 +135,18 @@ pub(crate) fn replicas_of(reports: &AssetReports, identity: &Identity) -> Replic
 }
 
 /// Returns the peers that can serve their replicas: those with a sign of life, or with no evidence against
-/// them. A missing reply is no evidence unless the poll `was_complete`.
-fn online(
-    group: &GroupView,
-    findings: &[Finding],
-    alerts: &AlertTable,
-    was_complete: bool,
-) -> BTreeSet<PeerId> {
+/// them.
+fn online(group: &GroupView, findings: &[Finding], alerts: &AlertTable) -> BTreeSet<PeerId> {
+    // One late reply is no evidence, and neither is a poll that was cut short.
+    let has_just_replied = |peer: &PeerView| {
+        peer.last_heard.is_some() && peer.symptoms.silence.is_none_or(|it| it.epochs < SILENT_EPOCHS_MIN)
+    };
     let is_suspect = |finding: &&Finding| {
         finding.verdict.is_bad()
             || finding.verdict == Verdict::Gone
-            || (finding.verdict == Verdict::Unknown && group.quorum_gone() && was_complete)
+            || (finding.verdict == Verdict::Unknown
+                && group.quorum_gone()
+                && !finding.peer.and_then(|id| group.peer(id)).is_some_and(has_just_replied))
             || alerts.get(&Identity::of(finding)).is_some_and(Alert::is_open)
     };
     let suspects: BTreeSet<PeerId> =
@@ -407,7 +409,7 @@ mod tests {
                 script.world.epoch = second;
                 let now = Stamp::new(0, BEGIN_NS).plus(Duration::from_secs(second));
                 let step = play(&script, &mut watcher, second, now).0;
-                let online = online(&step.view.groups[0], &step.findings, watcher.alert_table(), true);
+                let online = online(&step.view.groups[0], &step.findings, watcher.alert_table());
                 assert!(second < 12 || online.len() == expected, "{online:?} after {second} s");
             }
         }

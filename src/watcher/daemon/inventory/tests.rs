@@ -267,19 +267,27 @@ fn partition_reports_streams_down_on_watchers_side() {
     assert!(Watcher::after_a_crash().1.iter().all(|event| event["local_impact"].is_null()));
 }
 
-/// That happens when the watcher's own server stops during a poll.
+/// A poll is cut short when the watcher's own server stops.
 #[test]
-fn poll_that_is_cut_short_reports_no_stream_as_down() {
-    use crate::observe::epoch::Ended;
-    for (ended, is_down) in [(Ended::Deadline, true), (Ended::Disconnected, false)] {
+fn one_missed_poll_reports_no_stream_as_down() {
+    use crate::observe::epoch::Ended::{Deadline, Disconnected};
+    for (ends, is_down) in
+        [(&[Deadline][..], false), (&[Deadline, Disconnected], false), (&[Deadline; 2], true)]
+    {
         let mut watcher = Watcher::new(world());
         watcher.run(3);
         watcher.cluster.mute.extend([3, 4, 5]);
-        let mut epoch =
-            watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
-        epoch.ended = ended;
-        watcher.pipeline.step(&epoch);
-        assert_eq!(watcher.names(Availability::Unavailable).contains(&"APP/R3".to_owned()), is_down);
+        for ended in ends {
+            let mut epoch =
+                watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
+            epoch.ended = *ended;
+            watcher.pipeline.step(&epoch);
+        }
+        assert_eq!(
+            watcher.names(Availability::Unavailable).contains(&"APP/R3".to_owned()),
+            is_down,
+            "{ends:?}"
+        );
     }
 }
 
