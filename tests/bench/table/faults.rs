@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::gate::{hold, stop_with_copy};
+use super::gate::{hold, stop_with_copy, wait_for_ok};
 use super::operations::{protecting_interest, scale_to, start_spare};
 use super::pause;
-use super::record::Effect;
+use super::record::{Effect, FOREVER, Span};
 use super::streams::Stream;
 use super::system::{Begun, System, ensure, shell};
 
@@ -144,7 +144,12 @@ pub(super) async fn roll_back(system: &System, servers: &[String]) -> io::Result
 /// Loses one block file of a replica, and then follows `rebuild` by scaling the stream down and up.
 pub(super) async fn lose_block(system: &System, servers: &[String]) -> io::Result<()> {
     let crashed = system.take_down(Effect::Crashed, servers, "KILL").await?;
-    in_stores(system, servers, r#"rm "$1/APP/streams/ARCHIVE/msgs/2.blk""#).await?;
+    let removed = in_stores(system, servers, r#"rm "$1/APP/streams/ARCHIVE/msgs/2.blk""#).await;
+    // The other step of a pair may have restored or moved the stream.
+    if removed.is_err() && system.recorder.get().was("ARCHIVE", &[Effect::Edited], Span(0.0, FOREVER)) {
+        return system.end(crashed).await;
+    }
+    removed?;
     system.mark(Effect::DataLost, servers).await?;
     // The other replicas elect a leader meanwhile, so the one that scaling keeps is complete.
     hold(system, servers, BRIEF).await?;
@@ -167,6 +172,7 @@ pub(super) async fn damage_consumer(system: &System, servers: &[String]) -> io::
     system.end(crashed).await?;
     hold(system, &[], LONG + 15.0).await?;
     let remove = format!(r#"rm -rf "$1/APP/streams/{}/obs/all""#, stream.name);
+    wait_for_ok(system, &servers[0]).await?;
     restart(system, servers, async |server| in_stores(system, server, &remove).await).await?;
     system.request(&format!("CONSUMER.CREATE.{}.all", stream.name), stream.consumer_request("all")).await?;
     system.end(damaged).await
@@ -275,7 +281,10 @@ pub(super) async fn remove_replica(system: &System, servers: &[String]) -> io::R
     start_spare(system).await?;
     let crashed = system.take_down(Effect::Crashed, servers, "KILL").await?;
     hold(system, servers, BRIEF).await?;
-    system.request("STREAM.PEER.REMOVE.R3_FILE", json!({"peer": servers[0]})).await?;
+    let removal = system.request("STREAM.PEER.REMOVE.R3_FILE", json!({"peer": servers[0]}));
+    // The other step of a pair can keep a second server down until this one is back.
+    let is_stuck = system.wait_until(FOREVER, || system.claimed.borrow().len() > servers.len());
+    tokio::select! { result = removal => drop(result?), _ = async { is_stuck.await; pause(LONG).await } => {} }
     system.end(crashed).await
 }
 

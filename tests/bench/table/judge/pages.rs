@@ -95,6 +95,13 @@ pub(super) fn missed_outages(record: &Record) -> Vec<Finding> {
                 let what = format!("{name} failed on {client} for {:.0} s", failure.length());
                 // A page rightly resolves when the servers are back, although an election may follow.
                 let open_from = due.min(failure.1 - ELECTION_MAX);
+                // If a second fault follows the repair of the first at once, its page has as much time.
+                let faults =
+                    record.touches.iter().filter(|it| IMPAIRED.contains(&it.effect) && it.effect != Stopped);
+                let second =
+                    faults.map(|it| it.span.0).filter(|at| (failure.0 + DELIVERY_MAX..due).contains(at));
+                let was_paged = |at: &f64| record.unpaged(Span(at - ELECTION_MAX, *at), fits).is_none();
+                let due = second.filter(was_paged).map(|at| at + OUTAGE_MAX).fold(due, f64::max);
                 require(family(name), what, Span(open_from, due + DELIVERY_MAX), &fits);
             }
         }

@@ -144,8 +144,8 @@ pub(super) fn false_reasons(record: &Record) -> Vec<Finding> {
             let faults = Vec::from_iter(IMPAIRED.into_iter().filter(|it| *it != Stopped).chain([DataLost]));
             let is_touched = record.had_replica_on(&name, &faults, so_far)
                 || record.was(stream_of(&name), &[Edited], so_far);
-            // The application can miss the election that follows a stop.
-            let is_electing = record.had_replica_on(&name, &[Stopped], *span);
+            // The application can miss the election after a stop, and a replica that is still starting.
+            let is_electing = record.had_replica_on(&name, &[Stopped], Span(span.0 - LAG, span.1));
             if entry["broken"] == true && !is_touched && !is_electing && !record.has_failed(&name, *span, 0.0)
             {
                 add("broken", format!("nothing had harmed {name}"));
