@@ -251,8 +251,8 @@ pub(super) async fn retire_server(system: &System, servers: &[String]) -> io::Re
         let _for_good = system.begin(Effect::Absent, servers).await?;
         system.end(stopped).await?;
         if !can_evacuate {
-            // The move can leave a stale voter, which `stale-voters` removes with an edit.
-            system.edit("R2_MEMORY", json!({"description": "edited"})).await?;
+            // The move can leave a stale voter, which the last step of `stale-voters` removes.
+            scale_to(system, "R2_MEMORY", [1, 2]).await?;
         }
         system.end(edited).await
     };
