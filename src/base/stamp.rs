@@ -10,7 +10,7 @@ use serde::{Serialize, Serializer};
 ///
 /// Durations always come from the steady clock, so a jump of the wall clock never changes the age of an
 /// alert. The wall clock is for display and for other machines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
     /// Nanoseconds on a clock that never goes backwards. Its zero is arbitrary. Signed, because a timestamp
     /// restored from a state file can lie before that zero.

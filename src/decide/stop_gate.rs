@@ -11,9 +11,8 @@
 //! 4. The remaining servers all responded at most 2 s before the OK, in every meta group.
 //! 5. No running watcher has an alert that blocks the stop, or is still looking for lost messages.
 //!
-//! [`EvidenceCollector`] chooses the requests, and the shell or a simulation sends them. The resulting
-//! [`GateEvidence`] yields a [`GateDecision`], which lists each kind of evidence with its age, or with the
-//! reason why it is missing.
+//! Start reading at [`collect`]. Its [`GateEvidence`] yields a [`GateDecision`], which lists each kind of evidence
+//! with its age, or with the reason why it is missing.
 
 mod any;
 mod assets;
@@ -40,12 +39,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use by_server::{Listing, ServerStop};
-pub(crate) use collector::{EvidenceCollector, GateRequest, Polls, SNAPSHOT_INTERVAL};
+pub(crate) use collector::{SNAPSHOT_INTERVAL, collect};
 pub(crate) use decision::{AssetQuorum, EvidenceKind, GateDecision, Safety};
-pub(crate) use evidence::{GateEvidence, WatcherResponse};
+pub(crate) use evidence::GateEvidence;
 pub(crate) use known_gaps::KnownGaps;
 pub(crate) use members::RemainingQuorum;
-pub(crate) use outsiders::{DeletionCause, DoomedServer, StandaloneServers};
+use outsiders::StandaloneServers;
+pub(crate) use outsiders::{DeletionCause, DoomedServer};
 pub(crate) use restart_loss::{RestartLoss, Upgrade};
 
 use crate::base::name::{Name, PeerId, join_some, printable};

@@ -13,6 +13,7 @@ use super::impact::{AssetReport, AssetReports};
 use super::open_alert::OpenAlert;
 use crate::base::code;
 use crate::base::name::{Name, join_some};
+use crate::base::stamp::Stamp;
 use crate::observe::view::{ClusterView, GroupView};
 pub(crate) use group_names::GroupNames;
 
@@ -23,6 +24,31 @@ pub(crate) enum NoResponse {
     NoPermission,
     /// The watcher is frozen or busy, or the subscriber is not a watcher.
     TimedOut,
+}
+
+/// The outcome of the request for a watcher's open alerts.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum WatcherResponse {
+    Received {
+        report: WatcherReport,
+        asked: Stamp,
+    },
+    /// The request on this subject had no responders.
+    Absent(String),
+    /// The user has no permission to publish to this subject.
+    Forbidden(String),
+    /// The subject has a subscriber, but no response arrived.
+    #[default]
+    Silent,
+}
+
+impl WatcherResponse {
+    pub(crate) fn report(&self) -> Option<&WatcherReport> {
+        match self {
+            Self::Received { report, .. } => Some(report),
+            Self::Absent(_) | Self::Forbidden(_) | Self::Silent => None,
+        }
+    }
 }
 
 /// The maximum number of groups in a watcher's report.

@@ -42,7 +42,7 @@ pub(crate) struct AssetKey {
 pub(crate) type AccountNames = BTreeMap<Arc<str>, String>;
 
 /// The replies to one round of requests for the servers' streams and consumers.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct AssetSnapshot {
     pub(crate) began: Stamp,
     pub(crate) servers: BTreeMap<PeerId, ReportingServer>,
@@ -257,27 +257,7 @@ impl ReachedLimits {
 
 impl AssetSnapshot {
     pub(crate) fn new(began: Stamp) -> Self {
-        let (servers, failures, assets, accounts, voters, health, faults, samples, origins) =
-            Default::default();
-        Self {
-            began,
-            servers,
-            failures,
-            assets,
-            accounts,
-            voters,
-            peer_names: BTreeMap::new(),
-            observers: BTreeMap::new(),
-            catching_up: BTreeMap::new(),
-            meta_log: None,
-            skipped: BTreeSet::new(),
-            meta_logs: BTreeMap::new(),
-            raftz_failure: None,
-            health,
-            faults,
-            samples,
-            origins,
-        }
+        Self { began, ..Self::default() }
     }
 
     /// Whether any listed stream may mirror or source the stream `key`.

@@ -20,7 +20,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use condition::AssetCondition;
-pub(crate) use gaps::{Comparison, Difference, sample_wanted};
+pub(crate) use gaps::{Comparison, Difference, SAMPLE_PAUSE, sample_wanted};
 
 use super::asset_snapshot::{
     Asset, AssetKey, AssetSnapshot, ListDetail, RaftzSupport, Replica, ReplicaFault, Retention,

@@ -11,13 +11,17 @@ pub(crate) mod test_alert;
 mod watcher_subscriptions;
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::time::Duration;
 
 use async_nats::ServerAddr;
+use futures_util::FutureExt;
 
 use crate::base::failure::Failure;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::{HEALTH_ENABLED, Question};
+use crate::decide::stop_gate::{self, KnownGaps};
+use crate::decide::watcher_report::WatcherResponse;
 use crate::doctor::failure_cost::{self, FailureCost};
 use crate::doctor::forwarders::{self, PING_SUBSZ, Subscribers};
 use crate::doctor::judge::{self, AccountFacts, ClockReading, Reach};
@@ -33,7 +37,7 @@ use crate::shell::daemon::RunConfig;
 use crate::shell::nats::collect::PING_JSZ;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Link, Retry, connect, jwt_expiry};
-use crate::shell::nats::stop_gate;
+use crate::shell::nats::stop_gate::connections;
 use crate::watcher::daemon::Mode;
 use probe::{ExpectedReplies, Probe, Responses};
 use watcher_subscriptions::WatcherSubscriptions;
@@ -255,13 +259,18 @@ impl Examination<'_> {
         }
     }
 
-    /// Queries the servers as one run of `ok-to-stop --any` does.
+    /// Queries the servers as one run of `ok-to-stop --any` does, but reports nothing that could cause META_110.
     async fn failure_cost(&self, has_watcher: bool) -> FailureCost {
         let RunConfig { settings, inventory, .. } = self.watcher;
         if let Some(why) = failure_cost::reason_to_skip(self.view.as_ref(), *inventory) {
             return FailureCost::not_checked(why);
         }
-        match stop_gate::evidence(self.config, failure_cost::request(), &settings.prefix, has_watcher).await {
+        // Without a watcher, a request would reach only other subscribers under the prefix.
+        let absent = (!has_watcher).then(|| WatcherResponse::Absent(format!("{}.alerts", settings.prefix)));
+        let known_alerts = || ready(absent.clone()).boxed();
+        let mut servers = connections(self.config, &settings.prefix, Clock::new());
+        servers.known_alerts = Some(&known_alerts);
+        match stop_gate::collect(&mut servers, vec![failure_cost::request()], KnownGaps::default()).await {
             Ok(evidence) => FailureCost::of(&evidence, inventory.names),
             Err(failure) => FailureCost::not_checked(failure.to_string()),
         }

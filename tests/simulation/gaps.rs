@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 use super::digest::{Digest, payload};
 use super::seeds;
 use crate::base::name::PeerId;
+use crate::decide::requests::Request;
 use crate::decide::stop_gate::fixture::{answer, gather};
-use crate::decide::stop_gate::{GateDecision, GateRequest, Safety, StopRequest};
+use crate::decide::stop_gate::{GateDecision, Safety, StopRequest};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::present::stop_report::StopReport;
 use crate::support::{Random, print_line};
@@ -235,7 +236,7 @@ impl Queue {
         let mut ms = 0;
         let evidence = gather(&mut world, &stop, |world, request| {
             world.changes.clear();
-            if matches!(request, GateRequest::Lists(..) | GateRequest::Sample(..)) {
+            if matches!(request, Request::Lists(..) | Request::Sample(..)) {
                 for server in 0..3 {
                     let current = self.after(ms * self.rate / 1_000 + random.below(self.skew + 1) as u64);
                     let stale = stale.filter(|(behind, _)| *behind == server && ms == 0);

@@ -1,29 +1,28 @@
-//! Decides which requests `ok-to-stop` sends, and in which order. The shell and the simulation only carry
-//! them out. A *snapshot* is one listing of the streams and consumers (*assets*) on all servers of a meta
-//! group.
+//! The requests of `ok-to-stop`, in their order. A *snapshot* is one listing of the streams and consumers
+//! (*assets*) on all servers of a meta group.
 //!
 //! Listing many streams takes seconds, and a server that crashes in that time must not be counted as healthy.
 //! So the slow work comes first: listing and evaluating the assets of all meta groups. Evidence that can
 //! change within a second comes last: the watcher's alerts, the routes, and a poll of all servers.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::assets::AssetDecision;
 use super::decision::LAST_POLL_AGE_MAX;
 use super::descriptors::DescriptorEvidence;
-use super::evidence::{GateEvidence, WatcherResponse};
+use super::evidence::{AssetDecisions, GateEvidence};
 use super::members::{has_announced_its_stop, may_miss_a_distant_peer, members, meta_quorum};
 use super::routes::{RouteEvidence, RouteState, heartbeat_request, pairs};
-use super::snapshots::{GroupSnapshots, SnapshotRound};
+use super::snapshots::GroupSnapshots;
 use super::{KnownGaps, StandaloneServers, StopRequest};
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::Rules;
-use crate::base::stamp::Stamp;
-use crate::decide::watcher_report::{GroupNames, WatcherReport};
-use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, ListDetail, SampleScope, TargetServer};
-use crate::observe::epoch::{EpochData, Plan};
-use crate::observe::inventory::Inventories;
+use crate::decide::requests::{HealthErrors, PollOptions, Request, Servers};
+use crate::decide::watcher_report::{GroupNames, WatcherReport, WatcherResponse};
+use crate::observe::asset_snapshot::{AssetSnapshot, ListDetail, TargetServer};
+use crate::observe::epoch::Plan;
 use crate::observe::replication;
 use crate::observe::view::{self, Answer, ClusterView, GroupView, History, PeerView};
 
@@ -45,361 +44,291 @@ const HEARTBEAT_WAITS_MS: [u64; 5] = [20, 150, 400, 700, 1_000];
 /// The maximum number of times that the final poll is repeated if it misses a server or takes too long.
 const REPEATS_MAX: usize = 2;
 
-/// The next request that `ok-to-stop` needs carried out. The caller stores the replies in the value that the
-/// variant borrows.
-#[derive(Debug)]
-pub(crate) enum GateRequest<'a> {
-    /// Wait until this time.
-    Wait(Stamp),
-    /// Poll all servers once.
-    Epoch(&'a mut Polls),
-    /// List the streams and consumers on each of these servers.
-    Lists(&'a mut AssetSnapshot, &'a [TargetServer], ListDetail),
-    /// Request `RAFTZ` from these servers, to count the Raft voters of each stream and consumer.
-    Voters(&'a mut AssetSnapshot, &'a [TargetServer]),
-    /// Request the health checks of these servers.
-    Health(&'a mut AssetSnapshot, &'a [TargetServer]),
-    /// Request the Raft groups of one server's system account, which reveal meta log write errors.
-    SystemGroups(&'a mut AssetSnapshot, TargetServer),
-    /// Read the message counts of some streams from several servers at the same moment.
-    Sample(&'a mut AssetSnapshot, &'a [TargetServer], SampleScope),
-    /// Find out why a server doesn't list a stream. The flag is whether the stream is replicated.
-    Explain(&'a mut AssetSnapshot, Vec<(TargetServer, AssetKey, bool)>),
-    /// Request the open alerts of a running watcher.
-    Watcher(&'a mut WatcherResponse),
-    /// Request the inventories of a running watcher. The value stays `None` if it doesn't send them.
-    Inventories(&'a mut Option<Inventories>),
-    /// Connect to each known address, and request `JSZ` there if the server is one of those wanted.
-    Standalone(&'a mut StandaloneServers),
-    /// Publish `PING.STATSZ` with each of these payloads and no reply subject, which triggers server
-    /// heartbeats.
-    Heartbeats(Vec<String>),
-    /// Send `PING.JSZ` through each reachable server. Each poll ends when the servers with these IDs have
-    /// responded.
-    PollThroughEach(&'a mut RouteEvidence, BTreeSet<Name>),
+type Snapshots = BTreeMap<Name, GroupSnapshots>;
+
+/// Collects the evidence for one or more proposed stops. `gaps` are those that an earlier attempt has proved.
+pub(crate) async fn collect<S: Servers>(
+    servers: &mut S,
+    stops: Vec<StopRequest>,
+    gaps: KnownGaps,
+) -> Result<GateEvidence, Failure> {
+    let (mut polls, mut watcher) = (Polls::default(), WatcherResponse::default());
+    let first = polls.find_groups(servers, &stops).await?;
+    let mut snapshots = list_and_check(servers, &groups_of(&stops, &first), &gaps).await?;
+    // If none of the named servers was found, they may be in an unreachable meta group that only a watcher knows.
+    servers.send(Request::Watcher(&mut watcher)).await?;
+    let (mut last, mut standalone, mut lacks_inventory) = (first.clone(), Default::default(), false);
+    if !snapshots.is_empty() {
+        // The transfer fits into the pause between the snapshots, and must precede the later one to be compared with it.
+        if let Some(report) = watcher.report().filter(|report| report.keeps_inventory()) {
+            lacks_inventory = !fetch_inventories(servers, &mut snapshots, report, &first).await?;
+        }
+        list_again(servers, &mut snapshots).await?;
+        explain_missing_streams(servers, &mut snapshots).await?;
+        let view = first.clone();
+        polls.assets = S::compute(&mut snapshots, move |all| judge_assets(&stops, &view, all)).await;
+        standalone = find_standalone(servers, &polls.assets, &first).await?;
+        // A watcher that was silent forbids an OK, and would only take its timeout again.
+        if !matches!(watcher, WatcherResponse::Silent) {
+            servers.send(Request::Watcher(&mut watcher)).await?;
+        }
+        last = polls.close(servers, &snapshots).await?;
+    }
+    if let WatcherResponse::Received { report, .. } = &mut watcher {
+        *report = std::mem::take(report).named_as_in(&first);
+    }
+    let Polls { assets, routes, descriptors, .. } = polls;
+    Ok(GateEvidence {
+        first,
+        last,
+        snapshots,
+        assets,
+        routes,
+        descriptors,
+        watcher,
+        lacks_inventory,
+        standalone,
+    })
 }
 
-/// A [`GateRequest`] that is waiting for its turn. A `Name` field identifies the meta group to query.
-#[derive(Debug)]
-enum QueuedRequest {
-    WaitUntil(Stamp),
-    Pause(Duration),
-    Epoch(Duration),
-    Lists(Name, SnapshotRound, ListDetail),
-    Voters(Name),
-    Health(Name),
-    SystemGroups(Name, TargetServer),
-    Sample(Name, SampleScope),
-    Explain(Name, Vec<(TargetServer, AssetKey, bool)>),
-    Watcher,
-    Inventories,
-    Standalone,
-    Heartbeats(Vec<String>),
-    PollThroughEach(BTreeSet<Name>),
+/// Takes the earlier snapshot of each group, with its Raft voters and its health checks.
+async fn list_and_check(
+    servers: &mut impl Servers,
+    groups: &[&GroupView],
+    gaps: &KnownGaps,
+) -> Result<Snapshots, Failure> {
+    let mut all = Snapshots::new();
+    for group in groups {
+        let mut it = GroupSnapshots::new(TargetServer::all_of(group), gaps.clone(), servers.now());
+        servers.send(Request::Lists(&mut it.earlier, &it.targets, ListDetail::Configurations)).await?;
+        servers.send(Request::Voters(&mut it.earlier, &it.targets)).await?;
+        all.insert(group.key.clone(), it);
+    }
+    for it in complete(&mut all) {
+        let hiding = Vec::from_iter(it.may_hide_a_write_error().cloned());
+        servers.send(Request::Health(&mut it.earlier, &it.targets, HealthErrors::Lasting)).await?;
+        for target in hiding {
+            servers.send(Request::SystemGroups(&mut it.earlier, target)).await?;
+        }
+    }
+    Ok(all)
 }
 
-/// The phase of evidence collection to plan next, once the queued requests are done.
-#[derive(Clone, Copy, Debug)]
-enum CollectorPhase {
-    FirstPoll,
-    SecondPoll,
-    EarlierLists,
-    Health,
-    Inventories,
-    LaterLists,
-    Samples,
-    Explanations,
-    Assets,
-    LastPoll,
+/// Returns the groups whose servers have all listed their streams. For any other, the decision is "cannot tell".
+fn complete(all: &mut Snapshots) -> Vec<&mut GroupSnapshots> {
+    all.values_mut().filter(|it| it.is_complete()).collect()
+}
+
+/// Returns each complete group with the result of `plan`, which may be slow.
+async fn planned<S: Servers, T: Send + 'static>(
+    all: &mut Snapshots,
+    plan: fn(&GroupSnapshots) -> T,
+) -> Vec<(&mut GroupSnapshots, T)> {
+    let plans: Vec<T> =
+        S::compute(all, move |all| complete(all).into_iter().map(|it| plan(it)).collect()).await;
+    complete(all).into_iter().zip(plans).collect()
+}
+
+/// Adds a watcher's inventories to the snapshots, and returns whether it sent them.
+async fn fetch_inventories<S: Servers>(
+    servers: &mut S,
+    all: &mut Snapshots,
+    report: &WatcherReport,
+    view: &ClusterView,
+) -> Result<bool, Failure> {
+    let mut fetched = None;
+    servers.send(Request::Inventories(&mut fetched, true)).await?;
+    let Some(fetched) = fetched else { return Ok(false) };
+    for (key, inventory) in GroupNames::new(&report.groups, view).rename_inventories(fetched) {
+        S::compute(all, move |all| all.get_mut(&key).map(|it| it.adopt(inventory))).await;
+    }
+    Ok(true)
+}
+
+/// Takes the later snapshot of each group, and then samples until its replicas can be compared.
+async fn list_again<S: Servers>(servers: &mut S, all: &mut Snapshots) -> Result<(), Failure> {
+    let earliest = servers.now().plus(GAP_MIN);
+    for (it, detail) in planned::<S, _>(all, |it| replication::recheck_detail(&it.earlier)).await {
+        servers.send(Request::Wait(it.earlier.began.plus(SNAPSHOT_INTERVAL).max(earliest))).await?;
+        it.later = AssetSnapshot::new(servers.now());
+        servers
+            .send(Request::Lists(&mut it.later, &it.targets, detail.unwrap_or(ListDetail::Streams)))
+            .await?;
+    }
+    loop {
+        let wanted = planned::<S, _>(all, |it| replication::sample_wanted(&it.earlier, &it.later)).await;
+        if wanted.iter().all(|(_, scope)| scope.is_none()) {
+            return Ok(());
+        }
+        for (it, scope) in wanted {
+            let Some(scope) = scope else { continue };
+            servers.send(Request::Sample(&mut it.later, &it.targets, scope)).await?;
+        }
+    }
+}
+
+async fn explain_missing_streams<S: Servers>(servers: &mut S, all: &mut Snapshots) -> Result<(), Failure> {
+    for (it, (missing, may_be_deleted)) in
+        planned::<S, _>(all, |it| (it.unexplained(), it.may_show_a_deletion())).await
+    {
+        if !missing.is_empty() {
+            servers.send(Request::Explain(&mut it.later, missing)).await?;
+        }
+        if may_be_deleted {
+            servers.send(Request::Wait(servers.now().plus(DELETION))).await?;
+            let last = it.last.insert(AssetSnapshot::new(servers.now()));
+            servers.send(Request::Lists(last, &it.targets, ListDetail::Streams)).await?;
+        }
+    }
+    Ok(())
+}
+
+fn judge_assets(stops: &[StopRequest], view: &ClusterView, all: &Snapshots) -> AssetDecisions {
+    let mut assets = AssetDecisions::new();
+    for stop in stops {
+        for group in stop.groups(view).unwrap_or_default() {
+            let Some(snapshots) = all.get(&group.key) else { continue };
+            let judge = |stopping| AssetDecision::judge(stop, stopping, group, snapshots);
+            let alternatives = alternatives(stop, group).into_iter().map(judge).collect();
+            assets.insert((stop.clone(), group.key.clone()), alternatives);
+        }
+    }
+    assets
+}
+
+/// Looks for silent peers that run as standalone servers. Connecting to every server is costly during an outage, so
+/// this happens only if it can change the answer.
+async fn find_standalone(
+    servers: &mut impl Servers,
+    assets: &AssetDecisions,
+    view: &ClusterView,
+) -> Result<StandaloneServers, Failure> {
+    let (mut wanted, mut replies) = (BTreeSet::new(), Vec::new());
+    for ((_, key), alternatives) in assets {
+        let Some(group) = view.group(key) else { continue };
+        if alternatives
+            .iter()
+            .all(|it| it.decision.blocking.is_empty() && meta_quorum(group, &it.stopping).holds())
+        {
+            let silent = members(group).filter(|peer| peer.answer == Answer::None).map(|peer| peer.id);
+            wanted.extend(silent.filter(|peer| alternatives.iter().any(|it| it.stopping.contains(peer))));
+        }
+    }
+    if !wanted.is_empty() {
+        servers.send(Request::Standalone(&mut replies, wanted)).await?;
+    }
+    Ok(StandaloneServers::of(&replies))
 }
 
 /// The state that is shared by the polls of one `ok-to-stop` evaluation.
-#[derive(Debug, Default)]
-pub(crate) struct Polls {
+#[derive(Default)]
+struct Polls {
     history: History,
-    view: Option<ClusterView>,
     routes: RouteEvidence,
     descriptors: DescriptorEvidence,
     /// The JetStream domains whose servers are also asked for their routes in each poll.
     domains: BTreeSet<Name>,
-    /// The minimum time that the next poll waits for servers that missed the previous poll.
-    least: Duration,
-    /// Whether the streams and consumers have been listed, so that only the final polls remain.
-    is_closing: bool,
+    /// Empty until the streams and consumers have been evaluated, and only the final polls remain.
+    assets: AssetDecisions,
 }
 
 impl Polls {
-    pub(crate) fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
-        let plan =
-            self.history.plan_with_routes(number, now, timeout, self.domains.iter().collect()).for_one_shot();
-        let least = if plan.ask_statsz { self.least.max(STATSZ_SETTLE) } else { self.least };
-        Plan { settle: plan.settle.max(least), patience: plan.patience.max(least.min(timeout)), ..plan }
-    }
-
-    pub(crate) fn receive(&mut self, epoch: &EpochData) {
-        if self.is_closing {
-            self.routes.add_epoch(epoch);
+    /// Polls all servers, and waits at least `least` for those that missed the previous poll.
+    async fn poll(&mut self, servers: &mut impl Servers, least: Duration) -> Result<ClusterView, Failure> {
+        let plan = |number, now, timeout| {
+            let domains = self.domains.iter().collect();
+            let plan = self.history.plan_with_routes(number, now, timeout, domains).for_one_shot();
+            let least = if plan.ask_statsz { least.max(STATSZ_SETTLE) } else { least };
+            Plan { settle: plan.settle.max(least), patience: plan.patience.max(least.min(timeout)), ..plan }
+        };
+        // The final polls have no time to change servers.
+        let (mut epoch, is_closing) = (None, !self.assets.is_empty());
+        servers
+            .send(Request::Epoch(&mut epoch, PollOptions { plan: &plan, may_change_server: !is_closing }))
+            .await?;
+        let epoch =
+            epoch.ok_or_else(|| Failure::new(FailureKind::NoReply, "no server responded", "try again"))?;
+        if is_closing {
+            self.routes.add_epoch(&epoch);
         }
-        self.descriptors.add_epoch(epoch);
-        self.view = Some(view::merge(epoch, &mut self.history, &Rules::default()));
+        self.descriptors.add_epoch(&epoch);
+        Ok(view::merge(&epoch, &mut self.history, &Rules::default()))
     }
 
-    /// Whether the client may reconnect before this poll, to the server that can reach the most others. The
-    /// final polls have no time for that.
-    pub(crate) fn may_change_server(&self) -> bool {
-        !self.is_closing
-    }
-}
-
-/// Collects the evidence for one or more proposed stops in a single pass. Alternate between calling
-/// [`Self::advance`] and carrying out [`Self::request`], until no request is left.
-#[derive(Debug, Default)]
-pub(crate) struct EvidenceCollector {
-    stops: Vec<StopRequest>,
-    phase: Option<CollectorPhase>,
-    queued: VecDeque<QueuedRequest>,
-    polls: Polls,
-    first: Option<ClusterView>,
-    snapshots: BTreeMap<Name, GroupSnapshots>,
-    assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
-    watcher: WatcherResponse,
-    inventories: Option<Inventories>,
-    /// Whether a watcher keeps an inventory, but has not sent it.
-    lacks_inventory: bool,
-    known_gaps: KnownGaps,
-    standalone: StandaloneServers,
-    heartbeats: usize,
-    has_polled_through: bool,
-    repeats: usize,
-}
-
-impl EvidenceCollector {
-    /// `known_gaps` are those that an earlier attempt has proved.
-    pub(crate) fn new(stops: Vec<StopRequest>, known_gaps: KnownGaps) -> Self {
-        Self { stops, known_gaps, phase: Some(CollectorPhase::FirstPoll), ..Self::default() }
-    }
-
-    /// Plans the next requests once the queue is empty. This can be slow if there are many streams and
-    /// consumers.
-    pub(crate) fn advance(&mut self, now: Stamp) {
-        while let Some(phase) = self.phase.filter(|_| self.queued.is_empty()) {
-            self.phase = match phase {
-                CollectorPhase::FirstPoll => {
-                    self.queued.push_back(QueuedRequest::Epoch(Duration::ZERO));
-                    Some(CollectorPhase::SecondPoll)
-                }
-                CollectorPhase::SecondPoll => self.poll_again(),
-                CollectorPhase::EarlierLists => self.list_once(now),
-                CollectorPhase::Health => self.check_health(),
-                CollectorPhase::Inventories => self.fetch_inventories(),
-                CollectorPhase::LaterLists => self.list_again(now),
-                CollectorPhase::Samples => self.sample(),
-                CollectorPhase::Explanations => self.explain(),
-                CollectorPhase::Assets => self.judge_assets(),
-                CollectorPhase::LastPoll => self.close(now),
-            };
-        }
-    }
-
-    /// Returns the next request; `None` if the evidence is complete.
-    pub(crate) fn request(&mut self, now: Stamp) -> Option<GateRequest<'_>> {
-        Some(match self.queued.pop_front()? {
-            QueuedRequest::WaitUntil(then) => GateRequest::Wait(then),
-            QueuedRequest::Pause(pause) => GateRequest::Wait(now.plus(pause)),
-            QueuedRequest::Epoch(least) => {
-                self.polls.least = least;
-                GateRequest::Epoch(&mut self.polls)
-            }
-            QueuedRequest::Lists(group, round, detail) => {
-                let (snapshot, targets) = self.snapshots.get_mut(&group)?.begin(round, now);
-                GateRequest::Lists(snapshot, targets, detail)
-            }
-            QueuedRequest::Voters(group) => {
-                let snapshots = self.snapshots.get_mut(&group)?;
-                GateRequest::Voters(&mut snapshots.earlier, &snapshots.targets)
-            }
-            QueuedRequest::Health(group) => {
-                let snapshots = self.snapshots.get_mut(&group)?;
-                GateRequest::Health(&mut snapshots.earlier, &snapshots.targets)
-            }
-            QueuedRequest::SystemGroups(group, target) => {
-                GateRequest::SystemGroups(&mut self.snapshots.get_mut(&group)?.earlier, target)
-            }
-            QueuedRequest::Sample(group, scope) => {
-                let snapshots = self.snapshots.get_mut(&group)?;
-                GateRequest::Sample(&mut snapshots.later, &snapshots.targets, scope)
-            }
-            QueuedRequest::Explain(group, streams) => {
-                GateRequest::Explain(&mut self.snapshots.get_mut(&group)?.later, streams)
-            }
-            QueuedRequest::Watcher => GateRequest::Watcher(&mut self.watcher),
-            QueuedRequest::Inventories => GateRequest::Inventories(&mut self.inventories),
-            QueuedRequest::Standalone => GateRequest::Standalone(&mut self.standalone),
-            QueuedRequest::Heartbeats(payloads) => GateRequest::Heartbeats(payloads),
-            QueuedRequest::PollThroughEach(runs) => {
-                GateRequest::PollThroughEach(&mut self.polls.routes, runs)
-            }
-        })
-    }
-
-    /// Returns the collected evidence; `None` if the servers were never polled.
-    pub(crate) fn finish(self) -> Option<GateEvidence> {
-        let Self { first, polls, snapshots, assets, mut watcher, lacks_inventory, standalone, .. } = self;
-        let first = first?;
-        if let WatcherResponse::Received { report, .. } = &mut watcher {
-            *report = std::mem::take(report).named_as_in(&first);
-        }
-        Some(GateEvidence {
-            first,
-            last: polls.view?,
-            snapshots,
-            assets,
-            routes: polls.routes,
-            descriptors: polls.descriptors,
-            watcher,
-            lacks_inventory,
-            standalone,
-        })
-    }
-
-    /// Queues a second poll if the first was inconclusive. A silent peer may just need longer to reply, or be
-    /// unknown to the leader. If a silent peer has announced its stop, the second poll checks its routes to
-    /// see whether it is still in lame duck mode.
-    fn poll_again(&mut self) -> Option<CollectorPhase> {
-        let view = self.polls.view.as_ref()?;
-        let groups = self.groups_of(view);
-        let is_unplaced = self.stops.iter().any(|stop| stop.groups(view).is_err());
+    /// Polls once, or twice if that was inconclusive. A silent peer may just need longer to reply, or be unknown to
+    /// the leader. If it has announced its stop, its routes show whether it is still in lame duck mode.
+    async fn find_groups(
+        &mut self,
+        servers: &mut impl Servers,
+        stops: &[StopRequest],
+    ) -> Result<ClusterView, Failure> {
+        let mut view = self.poll(servers, Duration::ZERO).await?;
+        let groups = groups_of(stops, &view);
+        self.domains.extend(groups.iter().map(|group| group.domain.clone()));
+        let is_unplaced = stops.iter().any(|stop| stop.groups(&view).is_err());
         let uncertain = if is_unplaced { view.groups.iter().collect() } else { groups.clone() };
         let is_leaving = |peer: &PeerView| peer.answer == Answer::None && has_announced_its_stop(peer);
         if uncertain.into_iter().any(may_miss_a_distant_peer) {
-            self.queued.push_back(QueuedRequest::Epoch(DISTANT));
+            view = self.poll(servers, DISTANT).await?;
         } else if groups.iter().any(|group| members(group).any(is_leaving)) {
-            self.queued.push_back(QueuedRequest::Epoch(Duration::ZERO));
+            view = self.poll(servers, Duration::ZERO).await?;
         }
-        self.polls.domains = groups.iter().map(|group| group.domain.clone()).collect();
-        Some(CollectorPhase::EarlierLists)
+        self.domains.extend(groups_of(stops, &view).iter().map(|group| group.domain.clone()));
+        Ok(view)
     }
 
-    fn list_once(&mut self, now: Stamp) -> Option<CollectorPhase> {
-        let first = self.polls.view.clone()?;
-        for group in self.groups_of(&first) {
-            let key = || group.key.clone();
-            self.snapshots.insert(
-                key(),
-                GroupSnapshots::new(TargetServer::all_of(group), self.known_gaps.clone(), now),
-            );
-            self.queued.extend([
-                QueuedRequest::Lists(key(), SnapshotRound::Earlier, ListDetail::Configurations),
-                QueuedRequest::Voters(key()),
-            ]);
-            self.polls.domains.insert(group.domain.clone());
-        }
-        self.first = Some(first);
-        // If none of the named servers was found, ask a watcher. They may be in an unreachable meta group
-        // that only the watcher knows.
-        self.queued.extend(self.snapshots.is_empty().then_some(QueuedRequest::Watcher));
-        (!self.snapshots.is_empty()).then_some(CollectorPhase::Health)
-    }
-
-    fn check_health(&mut self) -> Option<CollectorPhase> {
-        // Skip groups in which a server failed to list its streams, because the decision for them is already
-        // "cannot tell".
-        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_complete()) {
-            self.queued.push_back(QueuedRequest::Health(key.clone()));
-            let hiding = snapshots.may_hide_a_write_error();
-            self.queued.extend(hiding.map(|target| QueuedRequest::SystemGroups(key.clone(), target.clone())));
-        }
-        self.queued.push_back(QueuedRequest::Watcher);
-        Some(CollectorPhase::Inventories)
-    }
-
-    /// The transfer fits into the pause between the snapshots, and must precede the later one to be compared with it.
-    fn fetch_inventories(&mut self) -> Option<CollectorPhase> {
-        self.lacks_inventory = self.watcher.report().is_some_and(WatcherReport::keeps_inventory);
-        self.queued.extend(self.lacks_inventory.then_some(QueuedRequest::Inventories));
-        Some(CollectorPhase::LaterLists)
-    }
-
-    fn list_again(&mut self, now: Stamp) -> Option<CollectorPhase> {
-        if let Some((inventories, report)) = self.inventories.take().zip(self.watcher.report()) {
-            self.lacks_inventory = false;
-            for (key, inventory) in
-                GroupNames::new(&report.groups, self.first.as_ref()?).rename_inventories(inventories)
+    /// Tests the routes that no poll has proven. A poll follows each test, so that the last evidence is always a poll
+    /// of all servers.
+    async fn close<S: Servers>(
+        &mut self,
+        servers: &mut S,
+        snapshots: &Snapshots,
+    ) -> Result<ClusterView, Failure> {
+        let (mut waits, mut has_polled_through, mut repeats) = (HEARTBEAT_WAITS_MS.into_iter(), false, 0);
+        let mut least = Duration::ZERO;
+        loop {
+            let last = self.poll(servers, std::mem::take(&mut least)).await?;
+            let is_old = servers.now().since(last.epoch.opened) > LAST_POLL_AGE_MAX / 2;
+            let ((heartbeats, unseen), last) = S::compute(self, |it| (it.unproven_routes(&last), last)).await;
+            let is_missing =
+                |target: &TargetServer| last.servers.iter().all(|server| server.id != target.run);
+            let misses_a_server = snapshots.values().flat_map(|it| &it.targets).any(is_missing)
+                || snapshots
+                    .keys()
+                    .filter_map(|key| last.group(key))
+                    .any(|group| group.silent_leader.is_some());
+            if !heartbeats.is_empty()
+                && let Some(wait) = waits.next().map(Duration::from_millis)
             {
-                self.snapshots.entry(key).and_modify(|snapshots| snapshots.adopt(inventory));
+                servers.send(Request::Heartbeats(heartbeats.into_iter().collect())).await?;
+                servers.send(Request::Wait(servers.now().plus(wait))).await?;
+                least = wait.min(DISTANT / 3);
+            } else if !unseen.is_empty() && !std::mem::replace(&mut has_polled_through, true) {
+                let (sent, mut polled) = (servers.now(), BTreeMap::new());
+                servers.send(Request::PollThroughEach(&mut polled, unseen)).await?;
+                polled.into_iter().for_each(|(through, heard)| self.routes.add_poll(through, heard, sent));
+            } else if misses_a_server && repeats < REPEATS_MAX {
+                // The server may just be slow. This poll uses up all repeats, so that a dead server in another group
+                // delays the decision only once.
+                (repeats, least) = (REPEATS_MAX, DISTANT);
+            } else if is_old && repeats < REPEATS_MAX {
+                repeats += 1;
+            } else {
+                return Ok(last);
             }
         }
-        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_complete()) {
-            let detail = replication::recheck_detail(&snapshots.earlier).unwrap_or(ListDetail::Streams);
-            let again = snapshots.earlier.began.plus(SNAPSHOT_INTERVAL).max(now.plus(GAP_MIN));
-            self.queued.extend([
-                QueuedRequest::WaitUntil(again),
-                QueuedRequest::Lists(key.clone(), SnapshotRound::Later, detail),
-            ]);
-        }
-        Some(CollectorPhase::Samples)
     }
 
-    fn sample(&mut self) -> Option<CollectorPhase> {
-        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_complete()) {
-            let scope = replication::sample_wanted(&snapshots.earlier, &snapshots.later);
-            self.queued.extend(scope.map(|scope| QueuedRequest::Sample(key.clone(), scope)));
-        }
-        Some(if self.queued.is_empty() { CollectorPhase::Explanations } else { CollectorPhase::Samples })
-    }
-
-    fn explain(&mut self) -> Option<CollectorPhase> {
-        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_complete()) {
-            let streams = snapshots.unexplained();
-            self.queued.extend((!streams.is_empty()).then(|| QueuedRequest::Explain(key.clone(), streams)));
-            if snapshots.may_show_a_deletion() {
-                self.queued.extend([
-                    QueuedRequest::Pause(DELETION),
-                    QueuedRequest::Lists(key.clone(), SnapshotRound::Last, ListDetail::Streams),
-                ]);
-            }
-        }
-        Some(CollectorPhase::Assets)
-    }
-
-    fn judge_assets(&mut self) -> Option<CollectorPhase> {
-        let first = self.first.as_ref()?;
-        for stop in &self.stops {
-            for group in stop.groups(first).unwrap_or_default() {
-                let snapshots = self.snapshots.get(&group.key)?;
-                let judge = |stopping| AssetDecision::judge(stop, stopping, group, snapshots);
-                let alternatives: Vec<_> = alternatives(stop, group).into_iter().map(judge).collect();
-                // Connecting to every server is costly during an outage, so do it only if it can change the answer.
-                let may_pass = |it: &AssetDecision| {
-                    it.decision.blocking.is_empty() && meta_quorum(group, &it.stopping).holds()
-                };
-                if alternatives.iter().all(may_pass) {
-                    alternatives.iter().for_each(|it| self.standalone.look_for(group, &it.stopping));
-                }
-                self.assets.insert((stop.clone(), group.key.clone()), alternatives);
-            }
-        }
-        self.polls.is_closing = true;
-        self.queued.extend((!self.standalone.wanted().is_empty()).then_some(QueuedRequest::Standalone));
-        // A watcher that was silent forbids an OK, and would only take its timeout again.
-        self.queued
-            .extend((!matches!(self.watcher, WatcherResponse::Silent)).then_some(QueuedRequest::Watcher));
-        self.queued.push_back(QueuedRequest::Epoch(Duration::ZERO));
-        Some(CollectorPhase::LastPoll)
-    }
-
-    /// Queues any remaining route checks or retries. Each is followed by an epoch, so that the last evidence
-    /// is always a poll of all servers.
-    fn close(&mut self, now: Stamp) -> Option<CollectorPhase> {
-        let (last, routes) = (self.polls.view.as_ref()?, &self.polls.routes);
-        let groups = || self.snapshots.keys().filter_map(|key| last.group(key));
+    /// Returns the heartbeat requests that could prove a route between two remaining servers, and the IDs of the
+    /// servers whose routes only a poll through them can prove.
+    fn unproven_routes(&self, last: &ClusterView) -> (BTreeSet<String>, BTreeSet<Name>) {
         let (mut heartbeats, mut unseen) = (BTreeSet::new(), BTreeSet::new());
         for ((_, key), alternatives) in &self.assets {
             let Some(group) = last.group(key) else { continue };
             for pair in alternatives.iter().flat_map(|assets| pairs(group, &assets.stopping)) {
-                match routes.between(pair) {
+                match self.routes.between(pair) {
                     RouteState::Works(_) => {}
-                    RouteState::Broken | RouteState::Unreported if routes.can_count(pair) => {
+                    RouteState::Broken | RouteState::Unreported if self.routes.can_count(pair) => {
                         heartbeats.extend(pair.iter().filter_map(|peer| heartbeat_request(group, peer)));
                     }
                     RouteState::Broken | RouteState::Unreported | RouteState::Unseen => {
@@ -408,37 +337,14 @@ impl EvidenceCollector {
                 }
             }
         }
-        let is_missing = |target: &TargetServer| last.servers.iter().all(|server| server.id != target.run);
-        let misses_a_server =
-            self.snapshots.values().flat_map(|snapshots| &snapshots.targets).any(is_missing)
-                || groups().any(|group| group.silent_leader.is_some());
-        let is_old = now.since(last.epoch.opened) > LAST_POLL_AGE_MAX / 2;
-        let mut least = Duration::ZERO;
-        if let Some(wait) = HEARTBEAT_WAITS_MS.get(self.heartbeats).filter(|_| !heartbeats.is_empty()) {
-            self.heartbeats += 1;
-            least = Duration::from_millis(*wait).min(DISTANT / 3);
-            let heartbeats = QueuedRequest::Heartbeats(heartbeats.into_iter().collect());
-            self.queued.extend([heartbeats, QueuedRequest::Pause(Duration::from_millis(*wait))]);
-        } else if !unseen.is_empty() && !self.has_polled_through {
-            self.has_polled_through = true;
-            self.queued.push_back(QueuedRequest::PollThroughEach(unseen));
-        } else if (misses_a_server || is_old) && self.repeats < REPEATS_MAX {
-            // If a server is missing, poll again with a longer timeout in case it is just slow. That poll
-            // uses up all repeats, so that a dead server in another group delays the decision only once.
-            self.repeats += if misses_a_server { REPEATS_MAX } else { 1 };
-            least = if misses_a_server { DISTANT } else { least };
-        } else {
-            return None;
-        }
-        self.queued.push_back(QueuedRequest::Epoch(least));
-        Some(CollectorPhase::LastPoll)
+        (heartbeats, unseen)
     }
+}
 
-    /// Returns the meta groups that contain a server whose stop is being evaluated.
-    fn groups_of<'a>(&self, view: &'a ClusterView) -> Vec<&'a GroupView> {
-        let groups = self.stops.iter().flat_map(|stop| stop.groups(view).unwrap_or_default());
-        groups.map(|group| (&group.key, group)).collect::<BTreeMap<_, _>>().into_values().collect()
-    }
+/// Returns the meta groups that contain a server whose stop is being evaluated.
+fn groups_of<'a>(stops: &[StopRequest], view: &'a ClusterView) -> Vec<&'a GroupView> {
+    let groups = stops.iter().flat_map(|stop| stop.groups(view).unwrap_or_default());
+    groups.map(|group| (&group.key, group)).collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
 /// Returns the sets of stopping peers to evaluate: one per peer for `--any`, or else just the named servers.

@@ -11,38 +11,15 @@ use super::routes::{RouteEvidence, RouteState, pairs};
 use super::snapshots::GroupSnapshots;
 use super::{DeletionCause, DoomedServer, KnownGaps, REPLICATED, StandaloneServers, StopRequest, any};
 use crate::base::name::{Name, PeerId, ShortNames, join_some, printable};
-use crate::base::stamp::Stamp;
 use crate::decide::lost_data::describe_doubt;
 use crate::decide::open_alert::forbidding;
-use crate::decide::watcher_report::WatcherReport;
+use crate::decide::watcher_report::WatcherResponse;
 use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::gate_reports::GateReport;
 use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
 
-/// The outcome of the request for a watcher's open alerts.
-#[derive(Clone, Debug, Default)]
-pub(crate) enum WatcherResponse {
-    Received {
-        report: WatcherReport,
-        asked: Stamp,
-    },
-    /// The request on this subject had no responders.
-    Absent(String),
-    /// The user has no permission to publish to this subject.
-    Forbidden(String),
-    /// The subject has a subscriber, but no response arrived.
-    #[default]
-    Silent,
-}
-
-impl WatcherResponse {
-    pub(super) fn report(&self) -> Option<&WatcherReport> {
-        match self {
-            Self::Received { report, .. } => Some(report),
-            Self::Absent(_) | Self::Forbidden(_) | Self::Silent => None,
-        }
-    }
-}
+/// What each stop means for the streams and consumers, by meta group. With `any`, there is an entry for each peer.
+pub(super) type AssetDecisions = BTreeMap<(StopRequest, Name), Vec<AssetDecision>>;
 
 /// Everything that `ok-to-stop` collected from the servers and a watcher to decide on one or more proposed
 /// stops.
@@ -52,9 +29,7 @@ pub(crate) struct GateEvidence {
     pub(super) first: ClusterView,
     pub(super) last: ClusterView,
     pub(super) snapshots: BTreeMap<Name, GroupSnapshots>,
-    /// What each stop means for the streams and consumers, by meta group. With `any`, there is an entry for
-    /// each peer.
-    pub(super) assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
+    pub(super) assets: AssetDecisions,
     pub(super) routes: RouteEvidence,
     pub(super) descriptors: DescriptorEvidence,
     pub(super) watcher: WatcherResponse,

@@ -1,7 +1,7 @@
 //! Servers that delete their streams when they start again. Most of them hold these streams outside the meta group, so
 //! they appear in no list of replicas.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::de::IgnoredAny;
@@ -11,7 +11,7 @@ use super::StopRequest;
 use super::members::members;
 use crate::base::name::{Name, PeerId, printable};
 use crate::decide::watcher_report::WatcherReport;
-use crate::observe::view::{Answer, ClusterView, GroupView, Part, ServerView};
+use crate::observe::view::{ClusterView, GroupView, Part, ServerView};
 
 /// A server whose next start deletes streams.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -81,10 +81,9 @@ impl DoomedServer {
     }
 }
 
-/// Looks for silent peers that are running as standalone servers, which only a direct connection can reach.
+/// The silent peers that are running as standalone servers, which only a direct connection can reach.
 #[derive(Debug, Default)]
-pub(crate) struct StandaloneServers {
-    wanted: BTreeSet<PeerId>,
+pub(super) struct StandaloneServers {
     /// How many streams each standalone server holds.
     streams: BTreeMap<PeerId, u64>,
 }
@@ -108,23 +107,11 @@ struct Data {
 }
 
 impl StandaloneServers {
-    /// Adds the silent ones among the stopping peers to those to look for.
-    pub(super) fn look_for(&mut self, group: &GroupView, stopping: &BTreeSet<PeerId>) {
-        let silent = members(group).filter(|peer| peer.answer == Answer::None && stopping.contains(&peer.id));
-        self.wanted.extend(silent.map(|peer| peer.id));
-    }
-
-    /// Returns the peers whose own `JSZ` reply is needed.
-    pub(crate) fn wanted(&self) -> &BTreeSet<PeerId> {
-        &self.wanted
-    }
-
-    pub(crate) fn add_reply(&mut self, payload: &[u8]) {
-        if let Ok(Reply { server, data: Data { streams, meta_cluster: None } }) =
-            serde_json::from_slice(payload)
-        {
-            self.streams.insert(PeerId::of_server(&server.name), streams);
-        }
+    /// Reads the servers' own `JSZ` replies.
+    pub(super) fn of(replies: &[Vec<u8>]) -> Self {
+        let replies = replies.iter().filter_map(|payload| serde_json::from_slice::<Reply>(payload).ok());
+        let standalone = replies.filter(|it| it.data.meta_cluster.is_none());
+        Self { streams: standalone.map(|it| (PeerId::of_server(&it.server.name), it.data.streams)).collect() }
     }
 
     pub(super) fn has_streams(&self, peer: PeerId) -> bool {

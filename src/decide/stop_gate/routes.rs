@@ -92,7 +92,7 @@ impl RouteEvidence {
     }
 
     /// Records which servers responded to a poll that was sent through the server `through`.
-    pub(crate) fn add_poll(&mut self, through: Name, answering: BTreeSet<Name>, sent: Stamp) {
+    pub(super) fn add_poll(&mut self, through: Name, answering: BTreeSet<Name>, sent: Stamp) {
         self.polls.insert(through, (answering, sent));
     }
 

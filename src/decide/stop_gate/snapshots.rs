@@ -15,22 +15,13 @@ const EXPLAINED_MAX: usize = 20;
 /// A stream up to this age may be a temporary one that its application is about to delete.
 const SHORT_LIVED_MAX: Duration = Duration::from_secs(600);
 
-/// Identifies one of the successive listings of a meta group's streams and consumers.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum SnapshotRound {
-    Earlier,
-    Later,
-    /// An optional third snapshot, which shows whether a stream that was partly missing in the second has
-    /// been deleted.
-    Last,
-}
-
 #[derive(Debug)]
 pub(super) struct GroupSnapshots {
     pub(super) targets: Vec<TargetServer>,
     pub(super) earlier: AssetSnapshot,
     pub(super) later: AssetSnapshot,
-    last: Option<AssetSnapshot>,
+    /// Shows whether a stream that was partly missing in the later snapshot has been deleted.
+    pub(super) last: Option<AssetSnapshot>,
     /// A watcher's inventory from before the later snapshot.
     pub(super) inventory: Option<Inventory>,
     pub(super) known_gaps: KnownGaps,
@@ -45,22 +36,6 @@ impl GroupSnapshots {
     pub(super) fn adopt(&mut self, inventory: Inventory) {
         self.known_gaps.merge(&KnownGaps::of_inventory(&inventory));
         self.inventory = Some(inventory);
-    }
-
-    /// Starts the earlier, later or last snapshot of the streams. Returns the empty snapshot to fill, and the
-    /// servers to query.
-    pub(super) fn begin(
-        &mut self,
-        round: SnapshotRound,
-        now: Stamp,
-    ) -> (&mut AssetSnapshot, &[TargetServer]) {
-        let snapshot = match round {
-            SnapshotRound::Earlier => &mut self.earlier,
-            SnapshotRound::Later => &mut self.later,
-            SnapshotRound::Last => self.last.insert(AssetSnapshot::new(now)),
-        };
-        *snapshot = AssetSnapshot::new(now);
-        (snapshot, &self.targets)
     }
 
     /// Returns an error message for each server whose streams and consumers could not be listed.

@@ -8,6 +8,8 @@ use super::Safety::{Safe, Unknown, Unsafe};
 use super::fixture::{ask, ask_while};
 use super::*;
 use crate::base::rules::Rules;
+use crate::decide::requests::Request;
+use crate::decide::watcher_report::WatcherResponse;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{ApiReply, AssetListReply, AssetSnapshot, TargetServer};
 use crate::observe::view::{self, History};
@@ -293,7 +295,7 @@ fn write_error_on_leader_blocks_stopping_other_servers() {
     let ask = |server| {
         let mut cluster = FakeCluster { version: "2.12.8", ..orders() };
         let evidence = fixture::gather(&mut cluster, &stop(&[server]), |cluster, request| match request {
-            GateRequest::SystemGroups(snapshot, target) => {
+            Request::SystemGroups(snapshot, target) => {
                 let error = (target.name.as_str() == "s1").then(|| json!({"Err": 30}));
                 let groups = json!({"SYS": {"_meta_": {"size": 5, "wal_error": error}}});
                 let reply = json!({"server": {"id": target.run}, "data": groups}).to_string();
@@ -323,7 +325,7 @@ fn write_error_on_leader_blocks_stopping_other_servers() {
 fn stop_of_a_replica_with_a_write_error_advises_a_copy() {
     let ask = |server| {
         let evidence = fixture::gather(&mut orders(), &stop(&[server]), |cluster, request| match request {
-            GateRequest::Lists(snapshot, targets, _) => {
+            Request::Lists(snapshot, targets, _) => {
                 *snapshot = cluster.snapshot(snapshot.clone(), targets);
                 for target in targets.iter().filter(|target| target.name.as_str() == "s3") {
                     let groups = json!({"AKEY": {"ORDERS": {"size": 3, "wal_error": {"Err": 30}}}});
@@ -348,7 +350,7 @@ fn stop_of_a_replica_with_a_write_error_advises_a_copy() {
 fn stop_is_refused_if_only_observer_replicas_remain() {
     let ask = |server, observers: &[&str]| {
         let evidence = fixture::gather(&mut orders(), &stop(&[server]), |cluster, request| match request {
-            GateRequest::Lists(snapshot, targets, _) => {
+            Request::Lists(snapshot, targets, _) => {
                 *snapshot = cluster.snapshot(snapshot.clone(), targets);
                 for target in targets.iter().filter(|target| observers.contains(&target.name.as_str())) {
                     let groups = json!({"AKEY": {"ORDERS": {"size": 3, "observer": true}}});

@@ -3,8 +3,9 @@ use serde_json::json;
 use super::CostKind::*;
 use super::text::section;
 use super::*;
+use crate::decide::requests::Request;
 use crate::decide::stop_gate::fixture::{answer, ask, gather};
-use crate::decide::stop_gate::{DoomedServer, GateRequest, StopRequest};
+use crate::decide::stop_gate::{DoomedServer, StopRequest};
 use crate::doctor::DoctorReport;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::present::runbook::entries;
@@ -160,7 +161,7 @@ fn offline_server_is_reported_as_not_checked() {
 fn unlisted_replica_is_not_taken_for_a_lost_copy() {
     let mut cluster = FakeCluster::new(3, &[("CACHE", &[1]), ("PAIR", &[1, 3])]);
     let evidence = gather(&mut cluster, &request(), |cluster, request| {
-        cluster.mute = matches!(request, GateRequest::Lists(..)).then_some(3).into_iter().collect();
+        cluster.mute = matches!(request, Request::Lists(..)).then_some(3).into_iter().collect();
         answer(cluster, request);
     });
     let cost = FailureCost::of(&evidence, true);

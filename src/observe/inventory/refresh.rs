@@ -29,7 +29,7 @@ use crate::observe::view::{GroupView, StoreUsage};
 
 /// A job that refreshes the inventory of one group. It owns its input, so that another thread can do the
 /// work.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct InventoryRefresh {
     group: Name,
     pub(crate) targets: Vec<TargetServer>,

@@ -26,6 +26,8 @@ use crate::observe::asset_snapshot::{
     StreamSettings,
 };
 
+/// The pause before each sample, which lets in-flight replication finish.
+pub(crate) const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
 /// The maximum number of extra rounds of message counts (samples) that follow the two snapshots.
 const SAMPLES_MAX: usize = 12;
 /// A gap is ruled out once the samples that show no gap outnumber those with a shortfall by this margin. One

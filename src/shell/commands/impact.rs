@@ -8,6 +8,7 @@ use super::settings::{instance, monitor};
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
+use crate::decide::inventory::{self, Collected};
 use crate::decide::watcher_report::WatcherReport;
 use crate::inspect::{Observation, listing};
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
@@ -17,8 +18,9 @@ use crate::present::report::{json, selection};
 use crate::present::text::names;
 use crate::present::text::style::folded;
 use crate::shell::cli::values;
+use crate::shell::clock::Clock;
 use crate::shell::nats::ask_watcher::report_for;
-use crate::shell::nats::inventory::{self, Collected};
+use crate::shell::nats::connections::Connections;
 use crate::shell::one_shot::{self, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report::Out;
 
@@ -82,8 +84,9 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
             let message = format!("cannot list the streams of more than {PEERS_MAX} peers at once");
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));
         }
+        let mut servers = Connections::new(&connection, &flags.prefix, Clock::new());
         let Collected { inventories, has_watcher } =
-            inventory::collect(&connection, &flags.prefix, &step.view, &watcher.names).await;
+            inventory::collect(&mut servers, &step.view, &watcher.names).await;
         let reports = listing::reports(&step, &alerts, &inventories);
         if reports.is_empty() && watcher.unreachable().next().is_none() {
             let message = "no meta group peer returned its stream list";

@@ -11,16 +11,18 @@ use super::runtime::block_on;
 use super::settings::{instance, monitor, rules};
 use crate::base::failure::Failure;
 use crate::decide::alert::AlertRules;
+use crate::decide::inventory::{self, Collected};
 use crate::inspect::{Inspection, Observation};
 use crate::message::PREFIX;
 use crate::observe::inventory::Inventories;
 use crate::pipeline::{Settings, Step};
 use crate::present::report::CheckReport;
 use crate::shell::cli::{RuleFlags, values};
+use crate::shell::clock::Clock;
 use crate::shell::files::offline;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
-use crate::shell::nats::inventory::{self, Collected};
+use crate::shell::nats::connections::Connections;
 use crate::shell::one_shot::{self, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report;
 
@@ -62,13 +64,14 @@ pub(super) fn list(
         return Ok(None);
     };
     block_on(async {
-        let collected = inventory::collect(config, &prefix, inspection.view(), &inspection.group_names);
+        let mut servers = Connections::new(config, &prefix, Clock::new());
+        let collected = inventory::collect(&mut servers, inspection.view(), &inspection.group_names);
         let Ok(Collected { inventories: mut listed, .. }) = timeout(limit(), collected).await else {
             report::warn("the servers did not list their streams in time: see `metawatch impact`");
             return Ok(Some(Inventories::new()));
         };
         let groups = inspection.groups_to_confirm(&listed);
-        timeout(limit(), inventory::confirm(config, &groups, &mut listed)).await.ok();
+        timeout(limit(), inventory::confirm(&mut servers, &groups, &mut listed)).await.ok();
         Ok(Some(listed))
     })
 }

@@ -27,14 +27,12 @@ use crate::observe::asset_snapshot::{
     ApiReply, AssetKey, AssetListReply, AssetSnapshot, Gateways, ListDetail, RaftzSupport, Sample,
     SampleScope, TargetServer,
 };
-use crate::observe::replication::sample_wanted;
+use crate::observe::replication::SAMPLE_PAUSE;
 
 /// How many small requests a server gets at once.
 const CONCURRENCY: usize = 8;
 /// The maximum number of missing streams per server for which [`AssetLister::explain`] requests a health check.
 const HEALTH_MAX: usize = 256;
-/// The pause between two samples of the replicas' message counts, which lets in-flight replication finish.
-pub(super) const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
 /// An upper estimate of the bytes per stream or consumer in a `JSZ` reply that omits their configurations.
 const ASSET_BYTES: u64 = 1_000;
 /// Compression is requested if the estimated reply size exceeds this multiple of `max_payload`. For
@@ -72,26 +70,6 @@ impl AssetLister {
             .await;
         }
         snapshot
-    }
-
-    /// Samples the replicas' message counts until there is enough data to compare the replicas. `both` holds an
-    /// earlier and a later snapshot of the same servers, and the samples are added to the later one.
-    pub(super) async fn compare(
-        &mut self,
-        mut both: [AssetSnapshot; 2],
-        targets: &[TargetServer],
-    ) -> [AssetSnapshot; 2] {
-        let mut taken = None;
-        loop {
-            let wanted;
-            (wanted, both) = run_blocking(move || {
-                taken.into_iter().for_each(|sample| both[1].add_sample(sample));
-                (sample_wanted(&both[0], &both[1]), both)
-            })
-            .await;
-            let Some(scope) = wanted else { return both };
-            taken = Some(self.sample(&scope, targets).await);
-        }
     }
 
     /// Requests the streams' message counts from several servers at the same moment. Each server gets its own

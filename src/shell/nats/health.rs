@@ -18,6 +18,7 @@ use super::request::{first_reply, reply_from, run_blocking};
 use crate::base::name::{Name, bytes, is_subject};
 use crate::decide::diagnosis::Question;
 use crate::decide::impact::{HealthResponse, HealthResponses, HealthRound};
+use crate::decide::requests::HealthErrors;
 use crate::observe::asset_snapshot::{
     ApiReply, AssetListReply, AssetSnapshot, Gateways, HealthCheck, HealthPlan, ListDetail, TargetServer,
 };
@@ -31,14 +32,6 @@ const CONCURRENCY: usize = 16;
 const REQUESTS_PER_SERVER: usize = 8;
 /// The delay before a health check is repeated to confirm an error that may be transient.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
-
-/// Which of a server's health errors to report.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum HealthErrors {
-    All,
-    /// Omit transient errors, which clear within a second.
-    Lasting,
-}
 
 /// Runs health checks over a connection. The timeout applies to each request separately, because the number of
 /// requests grows with the number of accounts.
@@ -228,7 +221,7 @@ pub(super) async fn round(
 ) -> HealthResponses {
     let (link, connect_failure) = match links.renew().await {
         Ok(new) => (Some(new), None),
-        Err(why) => (links.take_previous(), Some(why)),
+        Err(failure) => (links.take_previous(), Some(failure.to_string())),
     };
     let Some(link) = link else { return HealthResponses { connect_failure, ..HealthResponses::default() } };
     let responses = list_and_check(&link.failover_handle(), &round.targets, clock, limit).await;

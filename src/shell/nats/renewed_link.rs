@@ -3,6 +3,7 @@
 use tokio::sync::mpsc;
 
 use super::connect::{FailoverHandle, Link, LinkEvent};
+use crate::base::failure::Failure;
 
 /// Opens a new connection for each use, which follows a failover and tests whether the watcher can still connect. The
 /// previous one stays open until then, because a server without file descriptors accepts no connection, and its
@@ -19,8 +20,8 @@ impl RenewedLink {
     }
 
     /// Opens a new connection, and then closes the previous one.
-    pub(super) async fn renew(&mut self) -> Result<Link, String> {
-        let link = self.observing.open_sibling("inventory").await.map_err(|failure| failure.to_string())?;
+    pub(super) async fn renew(&mut self) -> Result<Link, Failure> {
+        let link = self.observing.open_sibling("inventory").await?;
         self.previous = None;
         Ok(link)
     }

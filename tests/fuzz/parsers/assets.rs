@@ -7,7 +7,8 @@ use super::targets::check_message;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
 use crate::decide::impact;
-use crate::decide::stop_gate::{GateRequest, Safety, StopRequest, fixture};
+use crate::decide::requests::Request;
+use crate::decide::stop_gate::{Safety, StopRequest, fixture};
 use crate::forward::{Forward, ForwardRules, ReceiverKind};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{ApiReply, AssetListReply, AssetSnapshot, Gateways, TargetServer};
@@ -60,8 +61,8 @@ pub(super) fn reply(sample: &[u8], input: &[u8]) -> bool {
     let (stop, mut lists) = (StopRequest { any: true, ..StopRequest::default() }, snapshots.iter().cycle());
     #[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
     let evidence = fixture::gather(&mut world, &stop, |world, request| match request {
-        GateRequest::Lists(snapshot, ..) => *snapshot = lists.next().expect("a snapshot").clone(),
-        GateRequest::Explain(snapshot, streams) => {
+        Request::Lists(snapshot, ..) => *snapshot = lists.next().expect("a snapshot").clone(),
+        Request::Explain(snapshot, streams) => {
             for (target, key, _) in streams {
                 ApiReply::read(input).map(|reply| snapshot.add_health(target.peer, key, reply)).ok();
             }

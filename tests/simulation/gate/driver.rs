@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::system::{self, Failure, Stream, System, name};
+use crate::base::failure;
 use crate::base::name::Name;
-use crate::decide::stop_gate::{
-    EvidenceCollector, GateDecision, GateEvidence, GateRequest, StopRequest, WatcherResponse,
-};
+use crate::base::stamp::Stamp;
+use crate::decide::requests::{Request, Servers};
+use crate::decide::stop_gate::{self, GateDecision, GateEvidence, StopRequest, fixture};
+use crate::decide::watcher_report::WatcherResponse;
 use crate::observe::asset_snapshot::{AssetSnapshot, HealthCheck, Sample, TargetServer};
 use crate::present::stop_report::StopReport;
 use crate::simulation::digest::Digest;
@@ -23,24 +25,25 @@ pub(super) fn ok_to_stop(system: &mut System, stop: &StopRequest) -> Value {
 }
 
 pub(super) fn evidence(system: &mut System, stop: &StopRequest) -> Option<GateEvidence> {
-    let mut collector = EvidenceCollector::new(vec![stop.clone()], Default::default());
-    loop {
-        collector.advance(system.stamp());
-        match collector.request(system.stamp()) {
-            Some(request) => handle_request(system, request)?,
-            None => return collector.finish(),
-        }
+    fixture::complete(stop_gate::collect(system, vec![stop.clone()], Default::default())).ok()
+}
+
+impl Servers for System {
+    fn now(&self) -> Stamp {
+        self.stamp()
+    }
+
+    async fn send(&mut self, request: Request<'_>) -> Result<(), failure::Failure> {
+        handle_request(self, request);
+        Ok(())
     }
 }
 
-fn handle_request(system: &mut System, request: GateRequest<'_>) -> Option<()> {
+fn handle_request(system: &mut System, request: Request<'_>) {
     match request {
-        GateRequest::Wait(until) => system.wait_until(until),
-        GateRequest::Epoch(polls) => {
-            let epoch = system.epoch(|number, now, timeout| polls.plan(number, now, timeout))?;
-            polls.receive(&epoch);
-        }
-        GateRequest::Lists(snapshot, targets, _) => {
+        Request::Wait(until) => system.wait_until(until),
+        Request::Epoch(epoch, options) => *epoch = system.epoch(options.plan),
+        Request::Lists(snapshot, targets, _) => {
             for target in targets {
                 snapshot.add(target, system.list(target));
                 system.now += system.list_time;
@@ -48,13 +51,15 @@ fn handle_request(system: &mut System, request: GateRequest<'_>) -> Option<()> {
         }
         // These requests can go unanswered: the simulated groups have no stale voters, and a missing replica
         // blocks the stop even without an explanation.
-        GateRequest::Voters(..) | GateRequest::SystemGroups(..) | GateRequest::Explain(..) => system.now += 5,
+        Request::Voters(..) | Request::MetaLog(..) | Request::SystemGroups(..) | Request::Explain(..) => {
+            system.now += 5
+        }
         // The simulated watcher keeps no inventory, and no simulated server runs without its cluster.
-        GateRequest::Inventories(_) | GateRequest::Standalone(_) => system.now += 20,
-        GateRequest::Health(snapshot, targets) => {
+        Request::Inventories(..) | Request::Standalone(..) => system.now += 20,
+        Request::Health(snapshot, targets, _) => {
             targets.iter().for_each(|target| check_health(system, snapshot, target))
         }
-        GateRequest::Sample(snapshot, targets, scope) => {
+        Request::Sample(snapshot, targets, scope) => {
             system.now += 50;
             let mut sample = Sample::default();
             for target in targets.iter().filter(|target| scope.servers.contains(&target.peer)) {
@@ -65,7 +70,7 @@ fn handle_request(system: &mut System, request: GateRequest<'_>) -> Option<()> {
             system.now += system.list_time;
             snapshot.add_sample(sample);
         }
-        GateRequest::Watcher(watcher) => {
+        Request::Watcher(watcher) => {
             let asked = system.stamp();
             *watcher = match system.watcher {
                 system::Watcher::Absent => WatcherResponse::Absent(String::new()),
@@ -78,22 +83,20 @@ fn handle_request(system: &mut System, request: GateRequest<'_>) -> Option<()> {
             };
             system.now += if system.watcher == system::Watcher::Hangs { 3_000 } else { 2 };
         }
-        GateRequest::Heartbeats(payloads) => payloads.iter().for_each(|payload| heartbeat(system, payload)),
-        GateRequest::PollThroughEach(routes, runs) => {
-            let sent = system.stamp();
+        Request::Heartbeats(payloads) => payloads.iter().for_each(|payload| heartbeat(system, payload)),
+        Request::PollThroughEach(polls, runs) => {
             let mut is_late = false;
             for through in 0..system.domains[0].servers.len() {
                 let is_known = system.knows_addresses || through == system.entry;
                 if is_known && system.domains[0].servers[through].responds(system.now) {
                     let responding = poll(system, through);
                     is_late |= !runs.is_subset(&responding);
-                    routes.add_poll(Name::new(&system.run((0, through))), responding, sent);
+                    polls.insert(Name::new(&system.run((0, through))), responding);
                 }
             }
             system.now += if is_late { 1_500 } else { 20 };
         }
     }
-    Some(())
 }
 
 fn check_health(system: &mut System, snapshot: &mut AssetSnapshot, target: &TargetServer) {

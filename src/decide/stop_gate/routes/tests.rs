@@ -1,9 +1,11 @@
 use serde_json::{Value, json};
 
 use crate::base::name::PeerId;
+use crate::decide::requests::Request;
 use crate::decide::stop_gate::Safety::{self, Safe, Unsafe};
+use crate::decide::stop_gate::StopRequest;
 use crate::decide::stop_gate::fixture::{answer, gather};
-use crate::decide::stop_gate::{GateRequest, StopRequest, WatcherResponse};
+use crate::decide::watcher_report::WatcherResponse;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::wire::{Statsz, decode_statsz};
 use crate::simulation::model::connections;
@@ -17,8 +19,8 @@ fn stop(server: &str) -> StopRequest {
 fn leader_stop(lists: [&str; 2]) -> Safety {
     let mut cluster = FakeCluster::new(3, &[]);
     let evidence = gather(&mut cluster, &stop("s1"), |cluster, request| {
-        let GateRequest::Epoch(polls) = request else { return answer(cluster, request) };
-        let mut epoch = cluster.epoch(|number, now, timeout| polls.plan(number, now, timeout));
+        let Request::Epoch(epoch, options) = request else { return answer(cluster, request) };
+        let epoch = epoch.insert(cluster.epoch(options.plan));
         for server in epoch.replies.iter().map(|reply| &reply.server).filter(|it| it.name.as_str() != "s1") {
             let other = if server.name.as_str() == "s2" { "s3" } else { "s2" };
             let list = lists[usize::from(epoch.number % 2 == 1)].replace("other", other);
@@ -28,7 +30,6 @@ fn leader_stop(lists: [&str; 2]) -> Safety {
             epoch.statsz.push(Statsz { server: server.clone(), ..statsz });
         }
         epoch.statsz.sort();
-        polls.receive(&epoch);
     });
     evidence.decision(&stop("s1")).decided_at(cluster.now).safety()
 }
@@ -70,7 +71,7 @@ fn allowed(severity: &str, routes: &[[&str; 2]], dead: &[u8]) -> String {
         let (mut cluster, stop) = (FakeCluster::new(5, &[]), stop(&format!("s{number}")));
         cluster.dead.extend(dead);
         let evidence = gather(&mut cluster, &stop, |cluster, request| {
-            let GateRequest::Watcher(response) = request else { return answer(cluster, request) };
+            let Request::Watcher(response) = request else { return answer(cluster, request) };
             let report = serde_json::from_value(report.clone()).unwrap();
             *response = WatcherResponse::Received { report, asked: cluster.now };
         });

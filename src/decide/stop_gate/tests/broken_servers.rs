@@ -31,25 +31,24 @@ impl Reports {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
-    fn answer(&self, cluster: &mut FakeCluster, request: GateRequest<'_>) {
+    fn answer(&self, cluster: &mut FakeCluster, request: Request<'_>) {
         let number = |target: &TargetServer| target.name.as_str()[1..].parse::<u8>().unwrap();
         let reply =
             |target: &TargetServer, data| json!({"server": {"id": target.run}, "data": data}).to_string();
         match request {
-            GateRequest::Epoch(polls) => {
-                let mut epoch = cluster.epoch(|number, now, timeout| polls.plan(number, now, timeout));
+            Request::Epoch(epoch, options) => {
+                let epoch = epoch.insert(cluster.epoch(options.plan));
                 let replies = (1..=cluster.size).map(|server| self.statsz(cluster, server).to_string());
                 epoch.statsz = replies.map(|it| decode_statsz(it.as_bytes()).unwrap()).collect();
-                polls.receive(&epoch);
             }
-            GateRequest::Lists(snapshot, targets, _) => {
+            Request::Lists(snapshot, targets, _) => {
                 for target in targets {
                     let list = self.list(cluster, number(target)).to_string();
                     snapshot.add(target, AssetListReply::read(list.as_bytes()));
                 }
                 snapshot.voters.entry("AKEY".into()).or_default();
             }
-            GateRequest::Health(snapshot, targets) => {
+            Request::Health(snapshot, targets, _) => {
                 for (server, error) in &self.write_errors {
                     let target = targets.iter().find(|it| number(it) == *server).unwrap();
                     let error = format!("stream write error: write /js/1.blk: {error}");
@@ -58,7 +57,7 @@ impl Reports {
                     snapshot.faults.add_check(target.peer, HealthCheck::read(health.as_bytes(), &target.run));
                 }
             }
-            GateRequest::SystemGroups(snapshot, target) if number(&target) == 3 => {
+            Request::SystemGroups(snapshot, target) if number(&target) == 3 => {
                 let mut node = self.meta_node.clone();
                 node["size"] = cluster.size.into();
                 let groups = reply(&target, json!({"SYS": {"_meta_": node}}));

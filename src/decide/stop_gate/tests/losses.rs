@@ -94,8 +94,8 @@ fn silent_server_that_runs_standalone_with_streams_may_not_stop() {
     let ask = |data: Value| {
         let mut cluster = FakeCluster { dead: [3].into(), ..FakeCluster::new(3, &[]) };
         let evidence = fixture::gather(&mut cluster, &stop(&[3]), |cluster, request| {
-            if let GateRequest::Standalone(servers) = request {
-                servers.add_reply(json!({"server": {"name": "s3"}, "data": data}).to_string().as_bytes());
+            if let Request::Standalone(replies, _) = request {
+                replies.push(json!({"server": {"name": "s3"}, "data": data}).to_string().into_bytes());
             } else {
                 fixture::answer(cluster, request);
             }
@@ -116,7 +116,7 @@ fn peer_that_reports_it_is_not_current_is_not_counted() {
     let ask = |size, server| {
         let evidence =
             fixture::gather(&mut FakeCluster::new(size, &[]), &stop(&[server]), |cluster, request| {
-                let GateRequest::Health(snapshot, targets) = request else {
+                let Request::Health(snapshot, targets, _) = request else {
                     return fixture::answer(cluster, request);
                 };
                 let target = targets.iter().find(|it| it.name.as_str() == "s3").unwrap();

@@ -7,8 +7,9 @@ use serde_json::json;
 
 use super::*;
 use crate::base::rules::Rules;
+use crate::decide::requests::Request;
 use crate::decide::stop_gate::fixture::{answer, ask, gather};
-use crate::decide::stop_gate::{GateDecision, GateRequest, Safety, StopRequest};
+use crate::decide::stop_gate::{GateDecision, Safety, StopRequest};
 use crate::observe::asset_snapshot::TargetServer;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::inventory::{BROKEN_AFTER, InventoryRefresh};
@@ -277,7 +278,7 @@ fn gate_with(setup: Edit, stop: StopRequest, mut stores: impl FnMut(usize) -> St
     setup(&mut cluster);
     let mut list = 0;
     let evidence = gather(&mut cluster, &stop, |cluster, request| {
-        if matches!(request, GateRequest::Lists(..) | GateRequest::Sample(..)) {
+        if matches!(request, Request::Lists(..) | Request::Sample(..)) {
             store(cluster, stores(list));
             list += 1;
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -18,8 +19,10 @@ use super::{BUSY, Request, STANDS_BY, service_error};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::AlertTable;
 use crate::decide::impact::{AssetReports, InventoryOptions};
-use crate::decide::stop_gate::{GateDecision, StopRequest, WatcherResponse};
-use crate::decide::watcher_report::WatcherReport;
+use crate::decide::inventory;
+use crate::decide::stop_gate::{self, GateDecision, KnownGaps, StopRequest};
+use crate::decide::watcher_report::{GroupNames, WatcherReport, WatcherResponse};
+use crate::inspect::listing;
 use crate::inspect::settled::{More, Settled, has_undecided_peer};
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
 use crate::pipeline::Step;
@@ -29,9 +32,9 @@ use crate::present::stop_report::StopReport;
 use crate::shell::clock::Clock;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
-use crate::shell::nats::inventory;
+use crate::shell::nats::connections::Connections;
 use crate::shell::nats::request::run_blocking;
-use crate::shell::nats::stop_gate::GateRunner;
+use crate::shell::nats::stop_gate::connections;
 
 /// The maximum number of queued `impact` and `ok-to-stop` requests.
 const WAITING_MAX: usize = 128;
@@ -180,13 +183,17 @@ impl Worker {
         let stops: Vec<StopRequest> = batch.keys().filter_map(stop_of).collect();
         let mut reports = AssetReports::new();
         if stops.len() < batch.len() {
-            reports = inventory::current_reports(&self.config, &self.prefix, &step, &table).await;
+            let mut servers = Connections::new(&self.config, &self.prefix, self.clock);
+            let collected = inventory::collect(&mut servers, &step.view, &GroupNames::default()).await;
+            reports = listing::reports(&step, &table, &collected.inventories);
         }
         let evidence = if stops.is_empty() {
             Err(String::new())
         } else {
-            let mut gate = GateRunner::new(&self.config, self.clock);
-            gate.gather(stops, &self.prefix, |_| self.own_alerts())
+            let own_alerts = || self.own_alerts().map(Some).boxed();
+            let mut servers = connections(&self.config, &self.prefix, self.clock);
+            servers.known_alerts = Some(&own_alerts);
+            stop_gate::collect(&mut servers, stops, KnownGaps::default())
                 .await
                 .map_err(|failure| failure.to_string())
         };

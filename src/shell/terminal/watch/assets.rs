@@ -7,6 +7,7 @@ use tokio::time::timeout;
 
 use crate::base::stamp::Stamp;
 use crate::decide::alert::AlertTable;
+use crate::decide::inventory;
 use crate::decide::watcher_report::GroupNames;
 use crate::inspect::listing::{ListedAssets, broken_groups};
 use crate::observe::inventory::Inventories;
@@ -15,7 +16,7 @@ use crate::present::assets::AssetOverview;
 use crate::present::report::selection::ChosenGroups;
 use crate::shell::clock::Clock;
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::nats::inventory;
+use crate::shell::nats::connections::Connections;
 
 /// How often to list the streams and consumers: the first value while any are affected or catching up, and
 /// the second otherwise.
@@ -103,8 +104,9 @@ async fn list(
     step: &Step,
     alerts: &AlertTable,
 ) -> ListedAssets {
-    let mut inventories = inventory::collect(config, prefix, &step.view, names).await.inventories;
+    let mut servers = Connections::new(config, prefix, Clock::new());
+    let mut inventories = inventory::collect(&mut servers, &step.view, names).await.inventories;
     let broken = broken_groups(step, &inventories);
-    inventory::confirm(config, &broken, &mut inventories).await;
+    inventory::confirm(&mut servers, &broken, &mut inventories).await;
     ListedAssets::new(step, alerts, inventories, &broken)
 }

@@ -22,7 +22,9 @@ use crate::base::name::PeerId;
 use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
 use crate::decide::impact::{AssetReport, Availability, HealthResponse, HealthResponses};
-use crate::decide::stop_gate::{self as gate, GateRequest, Safety, StopRequest, WatcherResponse};
+use crate::decide::requests::Request;
+use crate::decide::stop_gate::{self as gate, Safety, StopRequest};
+use crate::decide::watcher_report::WatcherResponse;
 use crate::message::Monitor;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{AssetSnapshot, HealthCheck, TargetServer};
@@ -179,11 +181,11 @@ impl Watcher {
         let saved = json!(self.pipeline.keeper().inventories());
         let evidence =
             gate::fixture::gather(&mut self.cluster.clone(), stop, |cluster, request| match request {
-                GateRequest::Watcher(response) => {
+                Request::Watcher(response) => {
                     let report = serde_json::from_value(report.clone()).unwrap();
                     *response = WatcherResponse::Received { report, asked: cluster.now };
                 }
-                GateRequest::Inventories(inventories) => {
+                Request::Inventories(inventories, _) => {
                     *inventories = serde_json::from_value(saved.clone()).unwrap()
                 }
                 request => gate::fixture::answer(cluster, request),

@@ -7,8 +7,9 @@ use flate2::read::GzDecoder;
 use serde_json::{Value, json};
 
 use crate::base::stamp::parse_wall_ns;
+use crate::decide::requests::Request;
 use crate::decide::stop_gate::fixture::{answer, gather};
-use crate::decide::stop_gate::{GateRequest, Safety, StopRequest};
+use crate::decide::stop_gate::{Safety, StopRequest};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::support::{one_in, path};
 
@@ -47,7 +48,7 @@ fn ask(stream: &Value, accepts_difference: bool) -> Safety {
     let stop =
         StopRequest { any: true, accept_difference: Vec::from_iter(accepted), ..StopRequest::default() };
     let evidence = gather(&mut cluster, &stop, |cluster, request| {
-        if matches!(request, GateRequest::Lists(..) | GateRequest::Sample(..)) {
+        if matches!(request, Request::Lists(..) | Request::Sample(..)) {
             report(cluster, stream, lists.next().unwrap());
         }
         answer(cluster, request);

@@ -213,7 +213,7 @@ fn ask_ok_to_stop(watcher: &mut Watcher) -> (String, Vec<String>) {
     let report: WatcherReport = serde_json::from_value(json!({"alerts": alerts})).unwrap();
     let stop = StopRequest { any: true, ..StopRequest::default() };
     let evidence = fixture::gather(&mut FakeCluster::new(3, &[]), &stop, |cluster, request| {
-        if let GateRequest::Watcher(response) = request {
+        if let Request::Watcher(response) = request {
             *response = WatcherResponse::Received { report: report.clone(), asked: cluster.now };
         } else {
             fixture::answer(cluster, request);

@@ -70,11 +70,7 @@ fn pack(inventories: &Inventories) -> std::io::Result<Vec<u8>> {
 
 /// Returns the inventories of any one watcher, or `None` if no watcher responds. `is_essential` makes it
 /// wait longer.
-pub(in crate::shell::nats) async fn fetch(
-    link: &FailoverHandle,
-    prefix: &str,
-    is_essential: bool,
-) -> Option<Inventories> {
+pub(super) async fn fetch(link: &FailoverHandle, prefix: &str, is_essential: bool) -> Option<Inventories> {
     let timeout = if is_essential { ESSENTIAL_PAGE_TIMEOUT } else { PAGE_TIMEOUT };
     for _ in 0..TRIES {
         let packed = pages(link, prefix, timeout).await?;
