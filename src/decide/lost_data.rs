@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::base::name::{printable, thousands};
-use crate::observe::inventory::{Doubt, Inventory, LostStream};
-use crate::observe::view::GroupView;
+use crate::observe::inventory::{Doubt, Inventories, Inventory, LostStream};
+use crate::observe::view::{ClusterView, GroupView, RemarkKind, RemarkScope};
 
 /// A stream that has lost messages or is gone, or a consumer that is ahead of its stream.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -43,6 +43,18 @@ pub(crate) fn describe_doubt(doubt: Doubt, group: &GroupView) -> String {
             )
         }
         Doubt::Suspected => format!("the watcher is checking whether streams in meta group {key} were lost"),
+    }
+}
+
+/// Adds a warning for each group whose servers may be about to delete their streams as orphans. Without a leader,
+/// they delete nothing, and must be started instead.
+pub(crate) fn warn_of_orphans(view: &mut ClusterView, inventories: &Inventories) {
+    for (key, inventory) in inventories {
+        let Some(group) = view.group(key).filter(|group| group.led) else { continue };
+        if inventory.doubt(group, view.epoch.closed.wall_ns()) == Some(Doubt::Orphans) {
+            let text = describe_doubt(Doubt::Orphans, group);
+            view.remarks.add(RemarkKind::Warning, RemarkScope::Group(key.clone()), text);
+        }
     }
 }
 

@@ -24,7 +24,7 @@ use crate::input::recording::{
     self, BadLine, BadLines, ENTRIES_MAX, Item, Player, RecordedEpoch, RecordedEpochs, SAMPLED_EPOCHS,
 };
 use crate::observe::view::RemarkKind;
-use crate::pipeline::{Settings, Step};
+use crate::pipeline::{Options, Pipeline, Settings, Step};
 use crate::publish::event::Outgoing;
 
 /// The limit on the total size of the buffered replies.
@@ -388,10 +388,10 @@ impl<'a> InputReader<'a> {
     }
 
     fn new_player(&self, source: Source) -> Player {
-        let mut player = Player::new(self.settings.clone(), self.interval, self.now_ns);
-        player.pipeline.planned_grace = self.planned_grace;
-        player.pipeline.source = source;
-        player
+        let mut settings = self.settings.clone();
+        settings.rules.interval = self.interval.unwrap_or(settings.rules.interval);
+        let options = Options { source, planned_grace: self.planned_grace, ..Options::default() };
+        Player::new(Pipeline::with_options(settings, options), self.now_ns)
     }
 
     fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Result<(), Failure> {

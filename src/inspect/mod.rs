@@ -15,6 +15,7 @@ use crate::base::rules::Rules;
 use crate::decide::advice::{note_on_unlisted_minority, note_without_a_leader};
 use crate::decide::alert::AlertTable;
 use crate::decide::check::{ASSETS_BROKEN, MESSAGES_LOST, lost_messages};
+use crate::decide::lost_data::warn_of_orphans;
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_report::{GroupNames, NoResponse, WatcherReport};
 use crate::observe::inventory::Inventories;
@@ -54,7 +55,7 @@ impl Observation {
         let caveats = [cut_short, note_without_a_leader(&step.view), note_on_unlisted_minority(&step.view)];
         caveats.into_iter().flatten().for_each(|text| step.remark(RemarkKind::Caveat, text));
         if deadline.is_some() {
-            pipeline.conclude(&mut step, settled::SETTLED);
+            pipeline.conclude(&step.view, step.findings.iter_mut(), settled::SETTLED);
         }
         Self { step, alerts: pipeline.alert_table().clone(), epochs }
     }
@@ -175,7 +176,7 @@ fn add_findings(step: &mut Step, inventories: &Inventories, rules: &Rules) {
         step.findings.insert(step.findings.partition_point(|it| it.group <= fault.group), fault);
     }
     if is_broken_chosen || is_loss_chosen {
-        step.warn_of_orphans(inventories);
+        warn_of_orphans(&mut step.view, inventories);
     }
 }
 

@@ -3,24 +3,15 @@
 use super::NO_WATCHER_RESPONDED;
 use crate::base::rules::Rules;
 use crate::decide::open_alert::OpenAlert;
-use crate::observe::epoch::EpochData;
-use crate::observe::inventory::Inventories;
 use crate::observe::view::RemarkKind;
-use crate::pipeline::{Pipeline, Step};
+use crate::pipeline::{Input, Pipeline, Step};
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
 use crate::present::report::selection::ChosenGroups;
 use crate::present::status::{StatusContext, SystemStatus};
 
-/// Evaluates a poll together with the command's own `inventories`, whose faults it has confirmed.
-pub(crate) fn step(
-    pipeline: &mut Pipeline,
-    gathered: &EpochData,
-    inventories: Inventories,
-    has_watcher_timed_out: bool,
-) -> Step {
-    pipeline.confirmed_inventories = Some(inventories);
-    let mut step = pipeline.step(gathered);
+pub(crate) fn step(pipeline: &mut Pipeline, input: Input<'_>, has_watcher_timed_out: bool) -> Step {
+    let mut step = pipeline.step(input);
     if has_watcher_timed_out {
         step.remark(RemarkKind::Note, NO_WATCHER_RESPONDED.to_owned());
     }

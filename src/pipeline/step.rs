@@ -5,12 +5,11 @@ use std::time::Duration;
 use crate::base::rules::Rules;
 use crate::decide::check::{Check, Finding};
 use crate::decide::impact::AssetReports;
-use crate::decide::lost_data::describe_doubt;
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_alerts::WatcherExplanations;
 use crate::decide::watcher_report::KnownGroup;
 use crate::message::Heartbeat;
-use crate::observe::inventory::{Doubt, Inventories, is_too_large};
+use crate::observe::inventory::is_too_large;
 use crate::observe::view::{ClusterView, RemarkKind, RemarkScope};
 use crate::publish::event::Outgoing;
 
@@ -51,19 +50,6 @@ impl Step {
     pub(crate) fn known_groups(&self) -> Vec<KnownGroup> {
         let view = &self.view;
         KnownGroup::all_of(view, (self.keeps_inventory && !is_too_large(view)).then_some(&self.assets))
-    }
-
-    /// Adds a warning for each group whose servers may be about to delete their streams as orphans. Without a leader,
-    /// they delete nothing, and must be started instead.
-    pub(crate) fn warn_of_orphans(&mut self, inventories: &Inventories) {
-        let now_ns = self.view.epoch.closed.wall_ns();
-        for (key, inventory) in inventories {
-            let Some(group) = self.view.group(key).filter(|group| group.led) else { continue };
-            if inventory.doubt(group, now_ns) == Some(Doubt::Orphans) {
-                let text = describe_doubt(Doubt::Orphans, group);
-                self.view.remarks.add(RemarkKind::Warning, RemarkScope::Group(key.clone()), text);
-            }
-        }
     }
 
     /// Adds a warning or note about the whole system.

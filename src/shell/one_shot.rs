@@ -10,11 +10,12 @@ use async_nats::{Client, ServerAddr};
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::stamp::Stamp;
 use crate::decide::advice::note_without_a_leader;
+use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_report::WatcherReport;
 use crate::inspect::Observation;
 use crate::inspect::settled::{More, Settled, certain_within, is_explained};
 use crate::observe::epoch::EpochData;
-use crate::pipeline::{Pipeline, Settings, Step};
+use crate::pipeline::{Input, Pipeline, Settings, Step};
 use crate::shell::clock::Clock;
 use crate::shell::nats::ask_watcher::report_for;
 use crate::shell::nats::collect::{CollectorOptions, Transport, Trouble};
@@ -102,6 +103,7 @@ struct OneShotObserver<'a> {
     /// The subject prefix for asking a running watcher whether a leaderless meta group has lost its quorum.
     /// Cleared after use, so that the watcher is asked only once.
     watcher_prefix: Option<String>,
+    watcher_alerts: Vec<OpenAlert>,
 }
 
 impl<'a> OneShotObserver<'a> {
@@ -129,6 +131,7 @@ impl<'a> OneShotObserver<'a> {
             nats: None,
             epochs: 0,
             watcher_prefix: None,
+            watcher_alerts: Vec::new(),
         }
     }
 
@@ -170,7 +173,8 @@ impl<'a> OneShotObserver<'a> {
     }
 
     fn evaluate(&mut self, gathered: &EpochData) {
-        self.last = Some(self.pipeline.step(gathered));
+        self.last =
+            Some(self.pipeline.step(Input { watcher_alerts: &self.watcher_alerts, ..gathered.into() }));
         self.epochs += 1;
     }
 
@@ -249,11 +253,12 @@ impl<'a> OneShotObserver<'a> {
                 && let Ok(WatcherReport { alerts, .. }) = report_for(nats, &prefix, &step.view).await
                 && is_explained(step, &alerts)
             {
-                self.pipeline.record_watcher_alerts(alerts);
+                self.pipeline.expect_peers_of(&alerts);
+                self.watcher_alerts = alerts;
                 continue;
             }
             match more {
-                More::ForALeader if is_explained(step, &self.pipeline.watcher_alerts) => break,
+                More::ForALeader if is_explained(step, &self.watcher_alerts) => break,
                 More::No if checks_routes || has_health_update => continue,
                 More::No => break,
                 more @ (More::ForALeader | More::ForCertainty) if !reported => {

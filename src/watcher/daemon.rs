@@ -35,8 +35,10 @@ use crate::decide::diagnosis::Replies;
 use crate::decide::impact::InventoryOptions;
 use crate::message::{Heartbeat, Monitor};
 use crate::observe::epoch::{Ended, EpochData};
+use crate::observe::gate_reports::LastGateReports;
+use crate::observe::view::History;
 use crate::observe::wire::AnnouncementKind;
-use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
+use crate::pipeline::{FollowUp, Input, Options, Pipeline, Settings, Step};
 use crate::publish::event::Outgoing;
 use crate::publish::history::IncidentLog;
 use crate::publish::outbox::Outbox;
@@ -150,6 +152,7 @@ pub(crate) struct Daemon {
     history: IncidentLog,
     inventory: KeptInventory,
     runs: KeptRuns,
+    gate_reports: LastGateReports,
     summaries: ListedSummaries,
     /// Which servers reject the credentials of the polling connection. This is used only for reporting.
     pub(crate) rejection: Option<Rejection>,
@@ -171,18 +174,16 @@ impl Daemon {
         let mut coordinator = Coordinator::new(me, settings.rules.interval, &settings.prefix, known, now);
         let aux_state_writes = AuxStateWrites::restore(aux_states, coordinator.election.aux_states());
         let dispatcher = Dispatcher::new(mode, shared, &settings.prefix);
-        let mut pipeline = Pipeline::new(settings);
-        pipeline.planned_grace = config.planned_grace;
-        pipeline.keeper().options = config.inventory;
-        pipeline.history().retire(config.retired, now);
+        let mut history = History::default();
+        history.retire(config.retired, now);
         if config.has_new_addresses {
-            pipeline.history().expect_replacement();
+            history.expect_replacement();
         }
+        let Config { planned_grace, inventory, .. } = config;
+        let options = Options { system, planned_grace, inventory, history, ..Options::default() };
         let mut daemon = Self {
-            pipeline: match system {
-                Some(name) => pipeline.of_system(name),
-                None => pipeline,
-            },
+            pipeline: Pipeline::with_options(settings, options),
+            gate_reports: LastGateReports::default(),
             coordinator,
             dispatcher,
             persistence: Persistence::new(persistent),
@@ -339,7 +340,7 @@ impl Daemon {
             Wake::HealthChecked(answers) => {
                 inventory::record_health_checks(self.pipeline.keeper(), answers, &mut self.lines, now)
             }
-            Wake::GateReported(report) => self.pipeline.gate_reports.record(report, now),
+            Wake::GateReported(report) => self.gate_reports.record(report, now),
             Wake::CredentialsRejected(rejection) => self.rejection = rejection,
             Wake::MalformedRequests(total) => self.loss_counters.malformed_requests = total,
             Wake::AuxStateSaved(aux_state, result) => {
@@ -404,8 +405,10 @@ impl Daemon {
         self.tick(now);
         // Free the previous poll's result before building the next, so that both aren't in memory at once.
         self.last = None;
-        let mut step = self.pipeline.step(&gathered);
-        self.lines.extend(self.pipeline.history().retirement_log());
+        let (holds_recoveries, gate_reports) =
+            (self.coordinator.election.is_behind(now), Some(&self.gate_reports));
+        let mut step = self.pipeline.step(Input { holds_recoveries, gate_reports, ..Input::from(&gathered) });
+        self.lines.extend(self.pipeline.retirement_log());
         self.status_history.log(&step, &mut self.lines);
         self.count_losses(&gathered);
         self.status_history.record(&step.view);
@@ -544,7 +547,7 @@ impl Daemon {
             }
             let documents =
                 &mut AuxDocuments { election: &mut self.coordinator.election, lines: &mut self.lines };
-            self.runs.restore(self.pipeline.history(), documents, now);
+            self.runs.restore(&mut self.pipeline, documents, now);
             let plan = self.pipeline.plan(self.number, now, self.timeout);
             self.phase = Phase::Gathering(now, plan.patience);
             effects.push(Effect::OpenEpoch(plan));

@@ -59,6 +59,11 @@ fn state(pipeline: &Pipeline) -> ReplicatedState {
     serde_json::from_str(&serde_json::to_string(&state).expect("JSON")).expect("a state")
 }
 
+fn named_pipeline(name: SystemId) -> Pipeline {
+    let settings = pipeline(Duration::from_secs(1)).settings().clone();
+    Pipeline::with_options(settings, crate::pipeline::Options { system: Some(name), ..Default::default() })
+}
+
 #[test]
 fn system_id_survives_takeover_and_restarts() {
     let mut first = pipeline(Duration::from_secs(1));
@@ -102,7 +107,7 @@ fn no_system_id_until_server_responds() {
 #[test]
 fn configured_name_overrides_generated_id() {
     let name = SystemId::parse("prod").expect("a name");
-    let mut named = pipeline(Duration::from_secs(1)).of_system(name);
+    let mut named = named_pipeline(name);
     let mut other = pipeline(Duration::from_secs(1));
     let made_up = published_system_id(&mut other, &world(1), 0);
     assert_eq!(named.adopt(state(&other), at(1)).1, 0);
@@ -132,7 +137,7 @@ fn heartbeat_lists_former_and_alternative_system_ids() {
     assert!(after.len() == 3 && after.contains(&next), "{after:?}");
     assert!(!after.iter().any(|alias| before.contains(alias)));
     // The watcher is restarted with `--system`.
-    let mut named = new().of_system(SystemId::parse("prod").expect("a name"));
+    let mut named = named_pipeline(SystemId::parse("prod").expect("a name"));
     named.adopt(state(&first), at(3));
     let both = BTreeSet::from([id.clone(), next.clone()]).into_iter().collect::<Vec<_>>();
     assert_eq!(aliases(&mut named, 2, 3), both);
@@ -143,7 +148,7 @@ fn heartbeat_lists_former_and_alternative_system_ids() {
     assert_eq!(aliases(&mut other, 2, 4_000), [next], "after an hour, everybody knows");
     // A watcher that gets `--system` and has no saved state still lists the generated system ID as an alias,
     // because it can generate that ID again while the same servers run.
-    let mut anew = new().of_system(SystemId::parse("prod").expect("a name"));
+    let mut anew = named_pipeline(SystemId::parse("prod").expect("a name"));
     assert_eq!(aliases(&mut anew, 1, 5), [id]);
 }
 

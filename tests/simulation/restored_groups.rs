@@ -43,7 +43,7 @@ fn pages_after_a_restart(outsider: Option<Server>, change: fn(&mut Server)) -> b
     assert!(!pages(&mut script, &mut before, 1));
     let saved = serde_json::to_string(&before.history().save_runs(true, at(21))).unwrap();
     script.world.groups[1].servers.iter_mut().for_each(change);
-    after.history().restore_runs(serde_json::from_str(&saved).unwrap(), at(60));
+    after.restore_runs(serde_json::from_str(&saved).unwrap(), at(60));
     pages(&mut script, &mut after, 60)
 }
 
@@ -109,7 +109,7 @@ impl Sites {
         self.second += downtime;
         self.watcher = new_watcher();
         self.watcher.adopt(state, at(self.second));
-        self.watcher.history().restore_runs(serde_json::from_str(&runs).unwrap(), at(self.second));
+        self.watcher.restore_runs(serde_json::from_str(&runs).unwrap(), at(self.second));
     }
 
     fn poll(&mut self) {
@@ -222,7 +222,7 @@ fn lost_site_warning_from_older_watcher_pages() {
     let runs = sites.watcher.history().save_runs(true, at(sites.second));
     (sites.watcher, sites.pages) = (new_watcher(), BTreeMap::new());
     sites.watcher.adopt(serde_json::from_str(&warning).unwrap(), at(sites.second));
-    sites.watcher.history().restore_runs(runs.unwrap(), at(sites.second));
+    sites.watcher.restore_runs(runs.unwrap(), at(sites.second));
     sites.expect_pages(&[EDGE_IS_LOST]);
 }
 
@@ -238,7 +238,9 @@ impl Sites {
     /// Restarts the watcher with `--retired`. It polls as a standby before it becomes active.
     fn restart_with_retired(&mut self, groups: &[&str]) {
         self.restart_watcher(1);
-        self.watcher.history().retire(groups.iter().map(|name| (*name).into()).collect(), at(self.second));
+        self.watcher
+            .history_mut()
+            .retire(groups.iter().map(|name| (*name).into()).collect(), at(self.second));
         self.poll_as_standby();
     }
 
@@ -269,7 +271,7 @@ fn restart_with_the_addresses_of_another_system_leaves_no_page() {
             for has_new_addresses in [true, false] {
                 sites.restart_watcher(1);
                 if has_new_addresses {
-                    sites.watcher.history().expect_replacement();
+                    sites.watcher.history_mut().expect_replacement();
                 }
                 sites.poll_as_standby();
                 // A hub that keeps its cluster name is still our system, so its leaf site is missed.
@@ -379,7 +381,7 @@ fn only_group_is_retired_after_shrinking_to_standalone_server() {
 #[test]
 fn listed_site_that_responded_pages_after_reserve_takes_over() {
     let (mut sites, mut reserve) = (Sites::new([HUB, EDGE]), new_watcher());
-    reserve.history().retire(["edge".into()].into(), at(sites.second));
+    reserve.history_mut().retire(["edge".into()].into(), at(sites.second));
     sites.restart_with_retired(&["edge"]);
     sites.lose(1);
     sites.expect_pages(&[EDGE_IS_LOST]);
@@ -403,7 +405,7 @@ fn alert_in_rebuilt_cluster_continues_on_next_watcher() {
         sites.apply("g3 crashed");
         let (pages, now) = (sites.pages.clone(), at(sites.second));
         next.adopt(sites.watcher.replicated_state(std::iter::empty()), now);
-        next.history().restore_runs(sites.watcher.history().save_runs(true, now).unwrap(), now);
+        next.restore_runs(sites.watcher.history().save_runs(true, now).unwrap(), now);
         sites.watcher = next;
         sites.expect_pages(&["g3"]);
         assert!(sites.pages.keys().eq(pages.keys()), "{:?}", sites.pages);

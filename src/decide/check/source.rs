@@ -6,9 +6,10 @@ use crate::base::name::Name;
 use crate::observe::view::{Answer, GroupView, PeerView};
 
 /// The origin of the replies that the checks evaluate.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) enum Source {
     /// Live or recorded polls, in which a later poll shows whether a peer stays silent.
+    #[default]
     Polls,
     /// The saved replies to a request, such as the output of `nats server request jetstream`.
     SavedReplies,

@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use super::{Item, RecordedEpoch, RecordingClock};
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::diagnosis::{Question, Replies};
-use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
+use crate::pipeline::{FollowUp, Pipeline, Step};
 use crate::publish::event::Outgoing;
 
 /// How many unreadable lines are reported per reason. Further ones are only counted.
@@ -173,12 +173,10 @@ struct PendingFollowUps {
 }
 
 impl Player {
-    /// Creates a player with a new pipeline. `interval` overrides the interval in `settings`. Replies without
-    /// a time are assumed to have arrived at `seen_ns`, in nanoseconds since 1970.
-    pub(crate) fn new(mut settings: Settings, interval: Option<Duration>, seen_ns: i64) -> Self {
-        settings.rules.interval = interval.unwrap_or(settings.rules.interval);
+    /// Replies without a time are assumed to have arrived at `seen_ns`, in nanoseconds since 1970.
+    pub(crate) fn new(pipeline: Pipeline, seen_ns: i64) -> Self {
         Self {
-            pipeline: Pipeline::new(settings),
+            pipeline,
             clock: RecordingClock::default(),
             epochs: 0,
             next_number: 0,

@@ -42,7 +42,7 @@ fn removal_without_another_alert_is_reported_for_ten_minutes() {
     assert!(last(&system, "META_007").summary.contains(WARNING));
     assert!(system.watcher.title().contains(WARNING), "{}", system.watcher.title());
     let mut command = system.command(false);
-    command.pipeline.record_watcher_alerts(open_alerts::all(&system.watcher.assessment()).collect());
+    command.hear(open_alerts::all(&system.watcher.assessment()).collect());
     let report = command.check();
     assert!(
         report.summary.starts_with(WARNING) && leads_to_rejoin(&report.findings[0].advice[0]),

@@ -12,7 +12,7 @@ use crate::decide::open_alert::OpenAlert;
 use crate::message::{Advice, Cause, CauseKind, Event, Severity};
 use crate::observe::epoch::{Epoch, EpochInput};
 use crate::observe::view::HistoryTimes;
-use crate::pipeline::{Pipeline, Step};
+use crate::pipeline::{Input, Pipeline, Step};
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
 use crate::present::report::selection::ChosenGroups;
@@ -26,6 +26,7 @@ use crate::support::{pipeline, pipeline_with};
 /// The pipeline of a simulated watcher or command.
 pub(super) struct Observer {
     pub(super) pipeline: Pipeline,
+    watcher_alerts: Vec<OpenAlert>,
     epochs: u64,
     last: Option<Step>,
     pub(super) events: Vec<Event>,
@@ -33,7 +34,13 @@ pub(super) struct Observer {
 
 impl Observer {
     fn new() -> Self {
-        Self { pipeline: pipeline(Duration::from_secs(1)), epochs: 0, last: None, events: Vec::new() }
+        Self {
+            pipeline: pipeline(Duration::from_secs(1)),
+            watcher_alerts: Vec::new(),
+            epochs: 0,
+            last: None,
+            events: Vec::new(),
+        }
     }
 
     fn poll(&mut self, script: &Script, now: Stamp) {
@@ -51,7 +58,9 @@ impl Observer {
             epoch.receive(now, EpochInput::Statsz { epoch: self.epochs, payload: reply.as_bytes() });
         }
         let ended = epoch.ended(now.plus(Duration::from_secs(60))).unwrap();
-        let result = self.last.insert(self.pipeline.step(&epoch.close(now, ended)));
+        let poll = epoch.close(now, ended);
+        let input = Input { watcher_alerts: &self.watcher_alerts, ..Input::from(&poll) };
+        let result = self.last.insert(self.pipeline.step(input));
         self.events.extend(result.events.iter().map(|outgoing| outgoing.event.clone()));
     }
 
@@ -59,14 +68,19 @@ impl Observer {
         Assessment::new(self.last.as_ref().unwrap(), self.pipeline.alert_table())
     }
 
+    pub(super) fn hear(&mut self, alerts: Vec<OpenAlert>) {
+        self.pipeline.expect_peers_of(&alerts);
+        self.watcher_alerts = alerts;
+    }
+
     fn adopt(&mut self, alerts: &[OpenAlert]) {
-        self.pipeline.watcher_alerts = alerts.to_vec();
+        self.watcher_alerts = alerts.to_vec();
         self.last.as_mut().unwrap().adopt_causes(alerts, &self.pipeline.settings().rules);
     }
 
     pub(super) fn check(&self) -> CheckReport {
         let (step, own) = (self.last.as_ref().unwrap(), self.pipeline.alert_table());
-        let (heard, rules) = (&self.pipeline.watcher_alerts, &self.pipeline.settings().rules);
+        let (heard, rules) = (&self.watcher_alerts, &self.pipeline.settings().rules);
         CheckReport::brief(&Assessment::of_command(step, own, AssetOverview::NONE, heard, rules), 1)
     }
 
@@ -125,14 +139,14 @@ impl System {
     /// Replaces the watcher with one that has its alerts, and its history as in a takeover or else its saved
     /// server IDs as after a restart.
     pub(super) fn replace_watcher(&mut self, is_takeover: bool) {
-        let (mut old, now) = (std::mem::replace(&mut self.watcher, Observer::new()).pipeline, self.now);
+        let (old, now) = (std::mem::replace(&mut self.watcher, Observer::new()).pipeline, self.now);
         let new = &mut self.watcher.pipeline;
         if is_takeover {
             let history = serde_json::from_value(json!(old.saved_history(now))).unwrap();
             new.inherit(history, HistoryTimes { received: now, confirmed: now, now });
         } else {
             let runs = serde_json::from_value(json!(old.history().save_runs(true, now))).unwrap();
-            new.history().restore_runs(runs, now);
+            new.restore_runs(runs, now);
         }
         new.adopt(old.replicated_state([].iter()), now);
     }
@@ -149,7 +163,7 @@ impl System {
         let mut command = Observer::new();
         for _ in 0..15 {
             self.poll();
-            command.pipeline.record_watcher_alerts(if queries_watcher { self.alerts() } else { Vec::new() });
+            command.hear(if queries_watcher { self.alerts() } else { Vec::new() });
             command.poll(&self.script, self.now);
         }
         command
@@ -236,7 +250,7 @@ fn lost_quorum_reported_within_two_polls() {
     for _ in 0..2 {
         system.poll();
         command.poll(&system.script, system.now);
-        command.pipeline.record_watcher_alerts(system.alerts());
+        command.hear(system.alerts());
     }
     let (assessment, style) = (command.assessment(), Style::new(false));
     let check = CheckReport::brief(&assessment, 2);
@@ -387,7 +401,7 @@ fn overview_of_many_groups_shows_an_alert_that_only_the_watcher_has() {
     ]);
     let command = system.command(true);
     let (step, own) = (command.last.as_ref().unwrap(), command.pipeline.alert_table());
-    let (heard, rules) = (&command.pipeline.watcher_alerts, &command.pipeline.settings().rules);
+    let (heard, rules) = (&command.watcher_alerts, &command.pipeline.settings().rules);
     let assessment = Assessment::of_command(step, own, AssetOverview::NONE, heard, rules);
     let view = table::render(&assessment, &table::problems(&assessment), Shown::All, Style::new(false), None);
     let healthy = format!("\n{GROUPS_NAMED_MAX} of {} meta groups are healthy\n", GROUPS_NAMED_MAX + 1);

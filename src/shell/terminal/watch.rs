@@ -17,8 +17,9 @@ use tokio::time::{interval, timeout};
 use crate::base::failure::Failure;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
+use crate::decide::open_alert::OpenAlert;
 use crate::inspect;
-use crate::pipeline::{Pipeline, Settings, Step};
+use crate::pipeline::{Input, Pipeline, Settings, Step};
 use crate::present::assessment::Status;
 use crate::present::report::selection::ChosenGroups;
 use crate::present::screen::{Viewer, plain_line};
@@ -55,6 +56,7 @@ pub(crate) struct Seen {
 pub(crate) struct Observer {
     poller: Poller,
     pipeline: Pipeline,
+    watcher_alerts: Vec<OpenAlert>,
     chosen: ChosenGroups,
     follow_ups: FollowUpTask,
     clock: Clock,
@@ -93,6 +95,7 @@ impl Observer {
             follow_ups,
             poller,
             pipeline: Pipeline::new(settings),
+            watcher_alerts: Vec::new(),
             chosen,
             clock,
             config,
@@ -127,15 +130,19 @@ impl Observer {
     }
 
     async fn epoch(&mut self) -> (Step, Option<Failure>) {
-        self.watcher.update_pipeline(&mut self.pipeline, self.clock.now());
+        let alerts = self.watcher.update_pipeline(&mut self.pipeline, self.clock.now());
         let PollResult { gathered, trouble } =
             self.poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
         self.config.preferred = self.poller.address();
         let inventories = self.assets.inventories(gathered.closed);
-        let step =
-            inspect::watch::step(&mut self.pipeline, &gathered, inventories, self.watcher.has_timed_out);
+        let input = Input {
+            watcher_alerts: &alerts,
+            confirmed_inventories: Some(&inventories),
+            ..Input::from(&gathered)
+        };
+        let step = inspect::watch::step(&mut self.pipeline, input, self.watcher.has_timed_out);
         let report = self.watcher.report_for(&step.view);
-        (self.pipeline.watcher_alerts, self.assets.group_names) = (report.alerts, report.names);
+        (self.watcher_alerts, self.assets.group_names) = (report.alerts, report.names);
         self.watcher.request_if_due(gathered.closed);
         self.totals.take(&step.view.epoch);
         for outgoing in &step.events {
@@ -158,7 +165,7 @@ impl Observer {
             login: &self.config.advice_flags(self.config.preferred.as_ref(), self.config.is_admin),
             limits: Limits::SCREEN,
         };
-        let (alerts, rules) = (&self.pipeline.watcher_alerts, &self.pipeline.settings().rules);
+        let (alerts, rules) = (&self.watcher_alerts, &self.pipeline.settings().rules);
         let mut status =
             inspect::watch::status(step, &self.chosen, self.assets.current(), alerts, rules, &context);
         status.add_own_flags(&self.config.own_flags(&self.pipeline.settings().prefix));

@@ -227,7 +227,6 @@ impl Coordinator {
         let resigned = notices.contains(&Notice::Resigned);
         lines.extend(notices.into_iter().map(line_of_notice));
         pipeline.set_active(role == Role::Active);
-        pipeline.holds_recoveries = self.election.is_behind(now);
         let before = std::mem::replace(&mut self.role, role);
         if before == role {
             return false;

@@ -9,6 +9,7 @@ use super::AuxState;
 use super::aux_state::AuxDocuments;
 use crate::base::stamp::Stamp;
 use crate::observe::view::{History, SavedRuns};
+use crate::pipeline::Pipeline;
 
 /// How often we save the time at which the servers last responded. If the watcher dies together with all
 /// servers, the outage's start time is known only to this precision.
@@ -26,12 +27,12 @@ pub(super) struct KeptRuns {
 impl KeptRuns {
     /// Loads the server restart records from their file or the active watcher. Call this before an epoch
     /// opens.
-    pub(super) fn restore(&mut self, history: &mut History, documents: &mut AuxDocuments<'_>, now: Stamp) {
+    pub(super) fn restore(&mut self, pipeline: &mut Pipeline, documents: &mut AuxDocuments<'_>, now: Stamp) {
         if let Some(saved) = documents.take(AuxState::Runs) {
             // If this copy has a group that we have forgotten, replace it with ours. Otherwise we would pass it
             // on after a takeover, and a retired group would return once the setting is removed.
             self.shared.take_if(|own| !own.has_same_groups(&saved));
-            history.restore_runs(saved, now);
+            pipeline.restore_runs(saved, now);
             // Write our restart records to disk again. The active watcher's copy has overwritten the file,
             // and may be missing a crash that only we saw.
             self.confirmed = None;
@@ -42,7 +43,7 @@ impl KeptRuns {
     /// shutting down.
     pub(super) fn keep(
         &mut self,
-        history: &mut History,
+        history: &History,
         has_replies: bool,
         is_stopped: bool,
         documents: &mut AuxDocuments<'_>,

@@ -12,9 +12,10 @@ use crate::decide::stop_gate::{Safety, StopRequest, fixture};
 use crate::forward::{Forward, ForwardRules, ReceiverKind};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{ApiReply, AssetListReply, AssetSnapshot, Gateways, TargetServer};
-use crate::observe::gate_reports::GateReport;
+use crate::observe::gate_reports::{GateReport, LastGateReports};
 use crate::observe::inventory::{Inventories, InventoryRefresh};
 use crate::observe::view::{self, History};
+use crate::pipeline::Input;
 use crate::present::asset_reports::ImpactList;
 use crate::present::stop_report::StopReport;
 use crate::publish::history::{HistoryQuery, IncidentLog};
@@ -105,11 +106,11 @@ pub(super) fn document(_: &[u8], input: &[u8]) -> bool {
         return false;
     }
     let (mut world, mut pipeline) = (world(), pipeline(SECOND));
-    let now = world.now;
+    let (now, mut gate_reports) = (world.now, LastGateReports::default());
     let accepted = [
         serde_json::from_slice(input).map(|inventories| pipeline.keeper().adopt(inventories, now)),
-        serde_json::from_slice(input).map(|runs| pipeline.history().restore_runs(runs, now)),
-        serde_json::from_slice::<GateReport>(input).map(|report| pipeline.gate_reports.record(report, now)),
+        serde_json::from_slice(input).map(|runs| pipeline.restore_runs(runs, now)),
+        serde_json::from_slice::<GateReport>(input).map(|report| gate_reports.record(report, now)),
         serde_json::from_slice(input).map(|log| incidents(log, now)),
         serde_json::from_slice(input).map(|saved| {
             let receivers = vec![(ReceiverKind::Webhook, "hook".to_owned())];
@@ -124,7 +125,8 @@ pub(super) fn document(_: &[u8], input: &[u8]) -> bool {
     }
     for dead in [vec![], vec![3], vec![3]] {
         world.dead = dead.into_iter().collect();
-        let step = pipeline.step(&world.epoch(|number, now, timeout| pipeline.plan(number, now, timeout)));
+        let poll = world.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
+        let step = pipeline.step(Input { gate_reports: Some(&gate_reports), ..Input::from(&poll) });
         ImpactList::new(&step.view, pipeline.assets()).text();
         if let Some(refresh) = pipeline.keeper().due(&step.view, world.now) {
             let snapshot = world.snapshot(refresh.begin(world.now), &refresh.targets);

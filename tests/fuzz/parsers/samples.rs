@@ -106,7 +106,7 @@ pub(super) fn pasted() -> Samples {
 /// Replays the recordings, and returns each step that produced events, together with the replicated state
 /// after that step.
 fn eventful() -> impl Iterator<Item = (Step, ReplicatedState)> {
-    let mut player = Player::new(settings(), None, 0);
+    let mut player = Player::new(crate::pipeline::Pipeline::new(settings()), 0);
     epochs().filter_map(move |epoch| {
         let step = Some(player.play(&epoch)).filter(|step| !step.events.is_empty())?;
         let mut state = player.pipeline.replicated_state(step.events.iter());

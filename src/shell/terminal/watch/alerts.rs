@@ -7,6 +7,7 @@ use serde::Deserialize;
 use tokio::task::JoinSet;
 
 use crate::base::stamp::Stamp;
+use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_report::{GroupNames, NoResponse, WatcherReport};
 use crate::observe::view::ClusterView;
 use crate::pipeline::Pipeline;
@@ -71,13 +72,15 @@ impl WatcherAlerts {
         }
     }
 
-    /// Passes the watcher's latest response to the pipeline, for its next epoch.
-    pub(super) fn update_pipeline(&mut self, pipeline: &mut Pipeline, now: Stamp) {
+    /// Passes the watcher's latest response to the pipeline, and returns the alerts for its next epoch.
+    pub(super) fn update_pipeline(&mut self, pipeline: &mut Pipeline, now: Stamp) -> Vec<OpenAlert> {
         if let Some(Ok(response)) = self.in_flight.try_join_next() {
             self.handle_response(response, now);
         }
         pipeline.follow_watcher(self.system(), self.known.planned_grace_ms.map(Duration::from_millis), now);
-        pipeline.record_watcher_alerts(self.names.rename_report(self.known.report.clone()).alerts);
+        let alerts = self.names.rename_report(self.known.report.clone()).alerts;
+        pipeline.expect_peers_of(&alerts);
+        alerts
     }
 
     /// Returns the watcher's latest report, with the group names of this epoch's view.

@@ -28,9 +28,10 @@ use crate::decide::watcher_report::WatcherResponse;
 use crate::message::Monitor;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{AssetSnapshot, HealthCheck, TargetServer};
+use crate::observe::gate_reports::LastGateReports;
 use crate::observe::inventory::StreamRecords;
 use crate::observe::view::ClusterView;
-use crate::pipeline::{Pipeline, Settings, Step};
+use crate::pipeline::{Input, Pipeline, Settings, Step};
 use crate::present::assessment::Assessment;
 use crate::present::asset_reports::ImpactList;
 use crate::present::report::open_alerts;
@@ -51,6 +52,7 @@ struct Watcher {
     health_checks: usize,
     /// If set, connecting for health checks fails with this error.
     connect_error: Option<&'static str>,
+    gate_reports: LastGateReports,
 }
 
 fn world() -> FakeCluster {
@@ -84,6 +86,7 @@ impl Watcher {
             meta_error: None,
             health_checks,
             connect_error,
+            gate_reports: LastGateReports::default(),
         }
     }
 
@@ -102,7 +105,8 @@ impl Watcher {
         for _ in 0..seconds {
             let gathered =
                 self.cluster.epoch(|number, now, timeout| self.pipeline.plan(number, now, timeout));
-            let (step, now) = (self.pipeline.step(&gathered), self.cluster.now);
+            let input = Input { gate_reports: Some(&self.gate_reports), ..Input::from(&gathered) };
+            let (step, now) = (self.pipeline.step(input), self.cluster.now);
             events.extend(step.events.iter().map(|event| json!(event.event)));
             if let Some(round) = self.pipeline.keeper().due_health_round(&step.view, now) {
                 let answer = |it: &TargetServer| {

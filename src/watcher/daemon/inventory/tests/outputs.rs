@@ -45,8 +45,14 @@ const SCENARIOS: [&str; 19] = [
 
 /// Asserts that every output format shows the status `wanted`. Formats that list problems must also name
 /// `checks`.
-fn assert_outputs(process: &Pipeline, step: &Step, wanted: Status, checks: &BTreeSet<String>) {
-    let (Settings { rules, monitor, .. }, heard) = (process.settings(), &process.watcher_alerts);
+fn assert_outputs(
+    process: &Pipeline,
+    step: &Step,
+    heard: &[OpenAlert],
+    wanted: Status,
+    checks: &BTreeSet<String>,
+) {
+    let Settings { rules, monitor, .. } = process.settings();
     let (alerts, plain, since) = (process.alert_table(), Style::new(false), step.view.epoch.closed);
     let assessment = Assessment::of_command(step, alerts, AssetOverview::NONE, heard, rules);
     let [brief, whole, view] =
@@ -96,12 +102,12 @@ fn compare(watcher: &Pipeline, step: &Step, poll: impl FnOnce(&Pipeline) -> Epoc
     let checks = alerts.iter().filter(|it| it.state == State::Firing).map(|it| it.check.clone()).collect();
     let wanted = if alerts.iter().any(OpenAlert::is_critical) { Status::Critical } else { Status::Warning };
     assert_eq!(Seen::of(&assessment, &LeaderChanges::default()).status, wanted, "the metrics of {checks:?}");
-    assert_outputs(watcher, step, wanted, &checks);
+    assert_outputs(watcher, step, &[], wanted, &checks);
     let mut command = pipeline(Duration::from_secs(1));
-    command.record_watcher_alerts(alerts);
+    command.expect_peers_of(&alerts);
     let gathered = poll(&command);
-    let step = command.step(&gathered);
-    assert_outputs(&command, &step, wanted, &checks);
+    let step = command.step(Input { watcher_alerts: &alerts, ..Input::from(&gathered) });
+    assert_outputs(&command, &step, &alerts, wanted, &checks);
     checks
 }
 

@@ -24,7 +24,7 @@ fn report_on(stop: &StopRequest, sequence: u64) -> GateReport {
 pub(super) fn probe(watcher: &mut Watcher, sequence: u64, minutes: usize) -> Vec<Value> {
     let report = report(sequence);
     let mut once = |_| {
-        watcher.pipeline.gate_reports.record(report.clone(), watcher.cluster.now);
+        watcher.gate_reports.record(report.clone(), watcher.cluster.now);
         watcher.run(30)
     };
     (0..minutes * 2).flat_map(&mut once).collect()
@@ -48,7 +48,7 @@ fn warns_after_ten_minutes_of_blocked_stops() {
 fn no_warning_unless_stops_are_blocked_continuously() {
     let mut watcher = Watcher::new(orders());
     let mut events = probe(&mut watcher, 240, 6);
-    watcher.pipeline.gate_reports.record(report(1_000), watcher.cluster.now);
+    watcher.gate_reports.record(report(1_000), watcher.cluster.now);
     events.extend(probe(&mut watcher, 240, 6));
     events.extend(watcher.run(120));
     events.extend(probe(&mut watcher, 240, 5));
@@ -65,7 +65,7 @@ fn blocked_stops_warn_even_if_ignore_flag_allows_one() {
     let mut events = Vec::new();
     for _ in 0..13 {
         events.extend(probe(&mut watcher, 240, 1));
-        watcher.pipeline.gate_reports.record(lenient.clone(), watcher.cluster.now);
+        watcher.gate_reports.record(lenient.clone(), watcher.cluster.now);
         events.extend(watcher.run(5));
     }
     assert!(events.len() == 1 && events[0]["state"] == "firing", "{events:#?}");
