@@ -1,6 +1,42 @@
 //! User-facing errors, each with a hint about how to fix it.
 
+use std::fmt;
+
+use serde::{Serialize, Serializer};
+
 use crate::base::rejection::Rejection;
+
+/// A reason, with what it is about, such as a server's address. It prints as `about: reason`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Why {
+    about: Option<String>,
+    pub(crate) reason: String,
+}
+
+impl Why {
+    pub(crate) fn about(about: impl Into<String>, reason: impl Into<String>) -> Self {
+        Self { about: Some(about.into()), reason: reason.into() }
+    }
+}
+
+impl<T: Into<String>> From<T> for Why {
+    fn from(reason: T) -> Self {
+        Self { about: None, reason: reason.into() }
+    }
+}
+
+impl fmt::Display for Why {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.about.iter().try_for_each(|about| write!(f, "{about}: "))?;
+        f.write_str(&self.reason)
+    }
+}
+
+impl Serialize for Why {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
 
 /// Why a command failed.
 ///
@@ -10,7 +46,7 @@ use crate::base::rejection::Rejection;
 #[error("{message}")]
 pub(crate) struct Failure {
     kind: FailureKind,
-    message: String,
+    pub(crate) message: Why,
     hint: String,
     /// Set if this is a failure to connect, and servers have rejected the credentials.
     pub(crate) rejection: Option<Rejection>,
@@ -44,7 +80,7 @@ pub(crate) enum FailureKind {
 impl Failure {
     /// Creates a failure. `message` is a lowercase fragment without a final period; `hint` says what to do
     /// next.
-    pub(crate) fn new(kind: FailureKind, message: impl Into<String>, hint: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: FailureKind, message: impl Into<Why>, hint: impl Into<String>) -> Self {
         Self { kind, message: message.into(), hint: hint.into(), rejection: None }
     }
 

@@ -39,7 +39,8 @@ impl CatchUp {
         let losses = || inventory.losses.iter().filter(is_its);
         let count = losses().fold(0_u64, |count, loss| count.saturating_add(loss.streams));
         let first = losses().flat_map(|loss| &loss.named).next().filter(|_| names);
-        let streams = first.map_or_else(|| counted(count, "stream"), |first| some_names(&first.label, count));
+        let streams =
+            first.map_or_else(|| counted(count, "stream"), |first| some_names(&first.name(), count));
         let lost_messages = count > 0;
         let found =
             Self { lacking, lost_messages, lost_streams: lost_messages.then_some(streams), ..unknown };

@@ -79,7 +79,7 @@ async fn snapshot(
     if !refresh.targets.is_empty()
         && let Err(failure) = servers.send(Request::Lists(&mut snapshot, &refresh.targets, detail)).await
     {
-        snapshot.failures.push(failure.to_string());
+        snapshot.failures.push(failure.message);
     }
     snapshot
 }

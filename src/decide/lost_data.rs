@@ -96,20 +96,17 @@ pub(crate) fn describe_consumer_ahead(delivered: u64, last_sequence: u64) -> Str
 /// Returns the streams that recently lost messages or disappeared, followed by the consumers that are ahead
 /// of their streams.
 pub(crate) fn list(inventory: &Inventory) -> Vec<LostData> {
-    let streams =
-        inventory.recent_losses(inventory.taken_ns).flat_map(|loss| &loss.named).filter_map(|lost| {
-            // The account's name is read from the saved label, because the inventory forgets an account once its
-            // last stream is gone.
-            let (name, stream) = lost.label.rsplit_once('/')?;
-            let account = lost.account.as_deref().unwrap_or(name);
-            Some(LostData {
-                account: account.to_owned(),
-                account_name: (name != account).then(|| name.to_owned()),
-                stream: stream.to_owned(),
-                consumer: None,
-                reason: describe_lost_stream(lost),
-            })
-        });
+    let streams = inventory.recent_losses(inventory.taken_ns).flat_map(|loss| &loss.named).map(|lost| {
+        let name = &lost.label.account;
+        let account = lost.account.as_deref().unwrap_or(name);
+        LostData {
+            account: account.to_owned(),
+            account_name: (name != account).then(|| name.clone()),
+            stream: lost.label.stream.clone(),
+            consumer: None,
+            reason: describe_lost_stream(lost),
+        }
+    });
     let mut list: Vec<LostData> = streams.collect();
     for (stream, behind) in inventory.consumers_ahead.iter() {
         list.extend(behind.consumers.iter().map(|(name, delivered)| LostData {

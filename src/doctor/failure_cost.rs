@@ -6,10 +6,11 @@
 pub(crate) mod text;
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use crate::base::failure::Why;
 use crate::base::name::{Name, ShortNames, join_some, printable};
 use crate::decide::asset_text::{counted, describe_asset_counts};
 use crate::decide::impact::InventoryOptions;
@@ -30,7 +31,7 @@ pub(crate) struct FailureCost {
     /// The servers that have listed their streams and consumers, the most costly first.
     pub(crate) servers: Vec<ServerCost>,
     /// A sentence for each thing that could not be checked.
-    pub(crate) not_checked: Vec<String>,
+    pub(crate) not_checked: Vec<Why>,
     #[serde(skip)]
     short_names: ShortNames,
 }
@@ -93,7 +94,7 @@ pub(crate) fn reason_to_skip(view: Option<&ClusterView>, inventory: InventoryOpt
 
 impl FailureCost {
     pub(crate) fn not_checked(why: String) -> Self {
-        Self { not_checked: vec![why], ..Self::default() }
+        Self { not_checked: vec![why.into()], ..Self::default() }
     }
 
     /// `names` is whether streams and consumers may be named.
@@ -104,9 +105,12 @@ impl FailureCost {
             Listing::Listed | Listing::Failed => None,
         });
         let unchecked_groups = all.unchecked_groups.iter().filter(|why| !all.unknown.contains(why));
-        let mut not_checked: Vec<String> = absent
+        let failures: BTreeMap<String, &Why> =
+            evidence.list_failures().map(|why| (why.to_string(), why)).collect();
+        let mut not_checked: Vec<Why> = absent
             .chain(all.unknown.iter().chain(unchecked_groups).cloned())
             .chain(describe_standalone(evidence.view()))
+            .map(|text| failures.get(&text).map_or_else(|| Why::from(&text), |why| (*why).clone()))
             .collect();
         let complete = not_checked.is_empty();
         // Without a watcher, there are no alerts that could block a stop.
@@ -114,7 +118,7 @@ impl FailureCost {
             !all.unknown.contains(&it.why)
                 && (it.what != EvidenceKind::Watcher || evidence.may_have_watcher())
         });
-        not_checked.extend(minor.map(|it| format!("{}: {}", topic(it.what), it.why)));
+        not_checked.extend(minor.map(|it| Why::about(topic(it.what), &it.why)));
         let listed = stops.iter().filter(|stop| stop.listing == Listing::Listed);
         let mut servers: Vec<ServerCost> = listed.map(|stop| ServerCost::of(stop, names)).collect();
         servers.sort_by_cached_key(|it| (Reverse(it.severity()), it.server.clone()));

@@ -26,6 +26,7 @@ pub(crate) use reply::{ApiReply, AssetListReply, Gateways};
 pub(crate) use request::{ListDetail, RaftzSupport, TargetServer};
 pub(crate) use sample::{Sample, SampleScope};
 
+use crate::base::failure::Why;
 use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::Stamp;
 
@@ -47,7 +48,7 @@ pub(crate) struct AssetSnapshot {
     pub(crate) began: Stamp,
     pub(crate) servers: BTreeMap<PeerId, ReportingServer>,
     /// An error message for each server that failed to list its assets.
-    pub(crate) failures: Vec<String>,
+    pub(crate) failures: Vec<Why>,
     /// Those of these servers that were not asked, because their list could close a leaf node connection.
     pub(crate) skipped: BTreeSet<PeerId>,
     pub(crate) assets: BTreeMap<AssetKey, Asset>,

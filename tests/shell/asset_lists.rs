@@ -37,7 +37,9 @@ async fn failure_with(permissions: &str) -> String {
         .collect(AssetSnapshot::new(Stamp::new(0, 0)), &[target], ListDetail::Streams)
         .await
         .failures
-        .concat()
+        .iter()
+        .map(ToString::to_string)
+        .collect()
 }
 
 #[tokio::test]

@@ -89,18 +89,19 @@ pub(crate) fn lost_messages(
 fn of_streams(losses: &[&MessageLoss], names: bool) -> Option<(String, Vec<String>)> {
     let count = losses.iter().fold(0_u64, |count, loss| count.saturating_add(loss.streams));
     // Count a stream only once, even if it has lost messages twice.
-    let labels: Vec<&str> = losses.iter().flat_map(|loss| &loss.named).map(|stream| &*stream.label).collect();
+    let labels: Vec<String> =
+        losses.iter().flat_map(|loss| &loss.named).map(|stream| stream.name()).collect();
     let count = count.saturating_sub((labels.len() - BTreeSet::from_iter(&labels).len()) as u64);
     let mut named: Vec<&LostStream> = losses.iter().rev().flat_map(|loss| &loss.named).collect();
     // The headline must name a stream that makes the alert critical.
     named.sort_by_key(|stream| !stream.was_orphan && !stream.is_critical());
     named.truncate(NAMED_MAX);
     let first = named.first()?;
-    let streams = if names { some_names(&first.label, count) } else { counted(count, "stream") };
+    let streams = if names { some_names(&first.name(), count) } else { counted(count, "stream") };
     let what =
         if first.sequences.is_some() { "lost messages" } else { "did not come back (lost or deleted)" };
     let because = named.iter().map(|stream| {
-        let name = if names { shortened(&stream.label, 120) } else { "a stream".to_owned() };
+        let name = if names { shortened(&stream.name(), 120) } else { "a stream".to_owned() };
         format!("{name}: {}", describe_lost_stream(stream))
     });
     Some((format!("{streams} {what}"), because.collect()))

@@ -38,11 +38,10 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
             ("list the streams", "alerts may not name the streams that are affected")
         }
     };
-    let reason = shortened(&printable(&failures.reason), REASON_MAX);
-    // Drop the server's address from the summary, to keep notifications short.
-    let brief =
-        reason.split_once(": ").filter(|(first, _)| first.contains("://")).map_or(&*reason, |(_, rest)| rest);
-    let words = format!("metawatch cannot {what}: {brief}");
+    let short = |text: &str| shortened(&printable(text), REASON_MAX);
+    let reason = short(&failures.reason.to_string());
+    // The summary leaves out the server's address, to keep notifications short.
+    let words = format!("metawatch cannot {what}: {}", short(&failures.reason.reason));
     let because = vec![reason, format!("{} attempts in a row have failed", failures.count), cost.to_owned()];
     let result = Finding::new(check, group, None, Verdict::Fault);
     let mut result = fault(result, ProbableCause::WatcherImpaired, words, because);

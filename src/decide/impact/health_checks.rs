@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::base::failure::Why;
 use crate::base::name::Name;
 use crate::base::stamp::Stamp;
 use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
@@ -39,7 +40,7 @@ pub(crate) struct HealthResponses {
     /// The streams that the servers listed for their checks, by group key.
     pub(crate) streams: BTreeMap<Name, StreamRecords>,
     /// Why no new connection could be opened. Any responses then came over the previous one.
-    pub(crate) connect_failure: Option<String>,
+    pub(crate) connect_failure: Option<Why>,
 }
 
 #[derive(Clone, Debug)]

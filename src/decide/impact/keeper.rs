@@ -305,7 +305,7 @@ impl InventoryKeeper {
         let Some(schedule) = self.schedules.get_mut(&group) else { return 0 };
         (schedule.ended, schedule.failures) =
             (now, if failures.is_empty() { 0 } else { schedule.failures.saturating_add(1) });
-        self.task_health.record(RecurringTask::TakeInventory, &group, failures.into_iter().next(), now);
+        self.task_health.record(RecurringTask::TakeInventory, &group, failures.first().map(Into::into), now);
         // Two refreshes can end without a poll between them.
         inventory.total_loss = inventory.total_loss.or_else(|| self.inventories.get(&group)?.total_loss);
         if let Some(displaced) = self.displaced.remove(&group) {

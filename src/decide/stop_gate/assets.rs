@@ -146,7 +146,7 @@ fn record_evidence(
 ) -> Option<String> {
     let listed = snapshots.earlier.began;
     let failure = snapshots.failures().next();
-    decision.record(EvidenceKind::Replicas, failure.map_or(Ok(listed), |why| Err(why.clone())));
+    decision.record(EvidenceKind::Replicas, failure.map_or(Ok(listed), |why| Err(why.to_string())));
     if new_streams > 0 {
         let why = format!("{} appeared while this command was running", counted(new_streams, "stream"));
         decision.record(EvidenceKind::NewStreams, Err(why));

@@ -10,6 +10,7 @@ use super::members::{RemainingQuorum, has_stopped_following, is_out, members, me
 use super::routes::{RouteEvidence, RouteState, pairs};
 use super::snapshots::GroupSnapshots;
 use super::{DeletionCause, DoomedServer, KnownGaps, REPLICATED, StandaloneServers, StopRequest, any};
+use crate::base::failure::Why;
 use crate::base::name::{Name, PeerId, ShortNames, join_some, printable};
 use crate::decide::lost_data::describe_doubt;
 use crate::decide::open_alert::forbidding;
@@ -74,6 +75,11 @@ impl GateEvidence {
             decision.notes.extend(unmatched_names(stop, &snapshots));
         }
         decision
+    }
+
+    /// Returns why servers did not list their streams.
+    pub(crate) fn list_failures(&self) -> impl Iterator<Item = &Why> {
+        self.snapshots.values().flat_map(GroupSnapshots::failures)
     }
 
     /// Returns the gaps for the next attempt to remember; `None` if the streams could not all be listed.
@@ -349,7 +355,7 @@ impl GroupStop<'_> {
     /// nor the leader can reach normally just counts as down.
     fn blind_spots(&self, strict: bool) -> BTreeSet<String> {
         let Self { evidence, first, last, snapshots, stopping } = *self;
-        let mut spots: BTreeSet<String> = snapshots.failures().cloned().collect();
+        let mut spots: BTreeSet<String> = snapshots.failures().map(Why::to_string).collect();
         let answering = TargetServer::all_of(last);
         let has_listed = |snapshot: &AssetSnapshot| {
             let listed = snapshot.servers.iter().map(|(peer, server)| (peer, &server.run));

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::KnownGaps;
+use crate::base::failure::Why;
 use crate::base::name::PeerId;
 use crate::base::stamp::{Stamp, between};
 use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, RaftzSupport, TargetServer};
@@ -39,7 +40,7 @@ impl GroupSnapshots {
     }
 
     /// Returns an error message for each server whose streams and consumers could not be listed.
-    pub(super) fn failures(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn failures(&self) -> impl Iterator<Item = &Why> {
         [&self.earlier, &self.later].into_iter().chain(&self.last).flat_map(|snapshot| &snapshot.failures)
     }
 

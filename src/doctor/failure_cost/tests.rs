@@ -180,8 +180,11 @@ fn unlisted_replica_is_not_taken_for_a_lost_copy() {
 
 #[test]
 fn repeated_reason_does_not_hide_another() {
-    let not_checked = ["e1: skipped", "e2: skipped", "e3: skipped", "no permission", "too old"];
-    let cost = FailureCost { not_checked: not_checked.map(str::to_owned).into(), ..FailureCost::default() };
+    let not_checked = ["e1", "e2", "e3"]
+        .map(|server| Why::about(server, "skipped"))
+        .into_iter()
+        .chain(["no permission".into(), "too old".into()]);
+    let cost = FailureCost { not_checked: not_checked.collect(), ..FailureCost::default() };
     assert_eq!(
         text(&cost).lines().skip(2).collect::<Vec<_>>(),
         [
@@ -217,7 +220,7 @@ fn section_fits_one_screen() {
         cost.short_names = ShortNames::of(cost.servers.iter().map(|it| &it.server));
         for not_checked in [0, 30] {
             let why = |number| format!("{} {} {number}", "x".repeat(200), "why ".repeat(99));
-            cost.not_checked = (0..not_checked).map(why).collect();
+            cost.not_checked = (0..not_checked).map(why).map(Why::from).collect();
             let text = text(&cost);
             assert!(text.trim().lines().count() <= 21 && text.lines().all(|it| width(it) <= 80), "{text}");
             let shown = text.matches("ok-to-stop refuses:").count();

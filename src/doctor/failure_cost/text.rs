@@ -116,19 +116,19 @@ fn describe_free(cost: &FailureCost, servers: &[&ServerCost]) -> Vec<String> {
 /// Shows each reason once, because the servers of a cluster usually fail to list their streams for the same one, and
 /// would hide the other reasons.
 fn not_checked(cost: &FailureCost) -> Vec<String> {
-    fn reason(text: &str) -> &str {
-        text.split_once(": ").map_or(text, |(_, reason)| reason)
-    }
     let (mut lines, mut left) = (Vec::new(), Vec::from_iter(&cost.not_checked));
     for _ in 0..NOT_CHECKED_MAX {
         let Some(first) = left.first().copied() else { break };
         let before = left.len();
-        left.retain(|text| reason(text) != reason(first));
+        left.retain(|other| other.reason != first.reason);
         let alike = match before - left.len() - 1 {
             0 => String::new(),
             more => format!(" (and {more} more for this reason)"),
         };
-        lines.extend(entry(&format!("Not checked: {}{alike}", cost.short_names.apply(first)), COLUMNS));
+        lines.extend(entry(
+            &format!("Not checked: {}{alike}", cost.short_names.apply(&first.to_string())),
+            COLUMNS,
+        ));
     }
     if !left.is_empty() {
         lines.push(format!("Not checked: {} more, which --format json lists", left.len()));

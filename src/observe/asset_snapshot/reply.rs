@@ -376,7 +376,7 @@ impl AssetSnapshot {
         let list = match reply.and_then(AssetListReply::into_data).and_then(AssetList::check_complete) {
             Ok(list) => list,
             Err(why) => {
-                return self.failures.push(format!("{} did not list its streams: {why}", target.name));
+                return self.failures.push(target.did_not_list(why));
             }
         };
         let led_group = list.meta_cluster.as_ref().filter(|meta| meta.leader.is_some());

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::AssetKey;
+use crate::base::failure::Why;
 use crate::base::name::{Name, PeerId};
 use crate::observe::view::{Answer, GroupView, PeerView};
 use crate::observe::wire::health::META_GROUP;
@@ -82,6 +83,10 @@ impl TargetServer {
 
     pub(crate) fn accounts_of(peer: &PeerView) -> Option<u64> {
         peer.load.as_ref()?.usage.accounts.get()
+    }
+
+    pub(super) fn did_not_list(&self, why: String) -> Why {
+        Why::about(format!("{} did not list its streams", self.name), why)
     }
 
     pub(crate) fn raftz(&self) -> RaftzSupport {

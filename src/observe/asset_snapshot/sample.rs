@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Asset, AssetKey, AssetListReply, AssetSnapshot, ListDetail, StreamSample, TargetServer};
+use crate::base::failure::Why;
 use crate::base::name::PeerId;
 
 /// Above this many accounts, a single request for all accounts is cheaper, because every request makes the
@@ -21,7 +22,7 @@ pub(crate) struct SampleScope {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sample {
     streams: BTreeMap<AssetKey, StreamSample>,
-    failures: BTreeMap<PeerId, String>,
+    failures: BTreeMap<PeerId, Why>,
 }
 
 impl SampleScope {
@@ -61,7 +62,7 @@ impl Sample {
         reply: Result<AssetListReply, String>,
     ) {
         if let Err(why) = reply.and_then(|reply| reply.add_to(&mut self.streams, target.peer, detail)) {
-            self.failures.insert(target.peer, format!("{} did not list its streams: {why}", target.name));
+            self.failures.insert(target.peer, target.did_not_list(why));
         }
     }
 }

@@ -18,7 +18,7 @@ pub(crate) use orphans::{OrphanSearch, Orphans};
 pub(crate) use records::{EmptiedReplica, Hosting, StreamRecords};
 pub(crate) use total::{SurvivorSearch, TotalLoss};
 
-use crate::base::name::Name;
+use crate::base::name::{Name, printable};
 use crate::observe::asset_snapshot::{AccountNames, AssetKey};
 use crate::observe::replication::{JudgedAsset, ReplicaState, quorum};
 
@@ -37,8 +37,7 @@ pub(crate) struct MessageLoss {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LostStream {
-    /// The display name, as `ACCOUNT/STREAM`.
-    pub(crate) label: String,
+    pub(crate) label: StreamLabel,
     /// The ID of the account; `None` if a release before 0.4.0 found the loss.
     #[serde(default)]
     pub(crate) account: Option<Arc<str>>,
@@ -66,10 +65,40 @@ pub(crate) struct LostStream {
     pub(crate) lost_with_log: bool,
 }
 
+/// The printable names of a stream and of its account, which the inventory forgets with the account's last stream.
+/// They are stored as `ACCOUNT/STREAM`, in which only the account can contain a slash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub(crate) struct StreamLabel {
+    pub(crate) account: String,
+    pub(crate) stream: String,
+}
+
+impl From<String> for StreamLabel {
+    fn from(stored: String) -> Self {
+        let (account, stream) = stored.rsplit_once('/').unwrap_or(("", &stored));
+        Self { account: account.to_owned(), stream: stream.to_owned() }
+    }
+}
+
+impl From<StreamLabel> for String {
+    fn from(label: StreamLabel) -> Self {
+        format!("{}/{}", label.account, label.stream)
+    }
+}
+
 impl LostStream {
+    /// Returns the display name, as `ACCOUNT/STREAM`.
+    pub(crate) fn name(&self) -> String {
+        self.label.clone().into()
+    }
+
     pub(super) fn new(key: &AssetKey, accounts: &AccountNames, sequences: Option<(u64, u64)>) -> Self {
         let account = Some(key.account.clone());
-        Self { label: key.label(accounts), account, sequences, ..Self::default() }
+        let account_name = accounts.get(&key.account).map_or(&*key.account, String::as_str);
+        let label =
+            StreamLabel { account: printable(account_name).into(), stream: printable(&key.stream).into() };
+        Self { label, account, sequences, ..Self::default() }
     }
 
     /// Whether data is gone that was meant to last, and hardly because somebody deleted it.
@@ -100,8 +129,8 @@ impl MessageLoss {
         self.named.iter().any(|stream| stream.was_orphan)
     }
 
-    pub(super) fn names(&self, label: &str) -> bool {
-        self.named.iter().any(|stream| stream.label == label)
+    pub(super) fn names(&self, label: &StreamLabel) -> bool {
+        self.named.iter().any(|stream| stream.label == *label)
     }
 }
 

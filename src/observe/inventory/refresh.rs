@@ -106,7 +106,7 @@ impl InventoryRefresh {
     /// Builds the new inventory. `later` is the second snapshot, or `snapshot` again if no recheck was
     /// needed.
     pub(crate) fn finish(self, snapshot: &AssetSnapshot, later: &AssetSnapshot) -> RefreshResult {
-        let failures = snapshot.failures.iter().chain(&later.failures).cloned().collect();
+        let failures = snapshot.failures.iter().chain(&later.failures).map(ToString::to_string).collect();
         // Streams whose account loses JetStream between the snapshots would look deleted, so start over.
         if snapshot.loses_an_account_in(later) {
             let inventory = Inventory { suspects_loss: true, ..self.before };

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::base::failure::Why;
 use crate::base::name::Name;
 use crate::base::stamp::Stamp;
 
@@ -24,7 +25,7 @@ pub(crate) struct Failures {
     pub(crate) since: Stamp,
     pub(crate) count: u32,
     /// The error of the latest attempt.
-    pub(crate) reason: String,
+    pub(crate) reason: Why,
     latest: Stamp,
     /// The meta group under which the alert is raised. All groups share one connection, so a connection
     /// failure alerts in only one of them.
@@ -49,7 +50,7 @@ enum Attempts {
 
 impl TaskHealth {
     /// Records an attempt to connect or to refresh the inventory, with the reason if it failed.
-    pub(crate) fn record(&mut self, task: RecurringTask, group: &Name, failure: Option<String>, now: Stamp) {
+    pub(crate) fn record(&mut self, task: RecurringTask, group: &Name, failure: Option<Why>, now: Stamp) {
         let attempts = match task {
             RecurringTask::Connect => &mut self.connecting,
             RecurringTask::TakeInventory => self.inventories.entry(group.clone()).or_default(),

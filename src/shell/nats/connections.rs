@@ -183,7 +183,7 @@ async fn check_health(
     if requester.has_timed_out() && errors == HealthErrors::Lasting {
         let limit = humantime::format_duration(lister.reply_timeout);
         let why = format!("a server did not respond to its health check within {limit} (--timeout)");
-        snapshot.failures.push(why);
+        snapshot.failures.push(why.into());
     }
 }
 

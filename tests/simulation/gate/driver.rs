@@ -101,7 +101,7 @@ fn handle_request(system: &mut System, request: Request<'_>) {
 
 fn check_health(system: &mut System, snapshot: &mut AssetSnapshot, target: &TargetServer) {
     let Some(place @ (domain, server)) = system.responder(target) else {
-        return snapshot.failures.push("no health check".to_owned());
+        return snapshot.failures.push("no health check".into());
     };
     let (own, mut reply) = (&system.domains[domain], system.envelope(place));
     let is_broken =

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_nats::rustls::{AlertDescription, CertificateError, Error as TlsError};
 use async_nats::{ConnectError, ConnectErrorKind, ServerAddr, ServerError};
 
-use crate::base::failure::{Failure, FailureKind};
+use crate::base::failure::{Failure, FailureKind, Why};
 use crate::base::rejection::Rejection;
 use crate::base::stamp::millis;
 use crate::doctor::Connection;
@@ -64,11 +64,11 @@ fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error:
             Failure::new(FailureKind::Config, format!("{url} is not a valid address"), "use nats://HOST:4222")
         }
         ConnectErrorKind::Dns => {
-            unreachable(format!("{url}: the host cannot be resolved"), "check the host name and DNS")
+            unreachable(Why::about(url, "the host cannot be resolved"), "check the host name and DNS")
         }
         // The client reports only as text that the server's `INFO` offers no TLS.
         ConnectErrorKind::Tls if error.to_string().contains("does not offer it") => {
-            Failure::new(FailureKind::Tls, format!("{url}: the server does not offer TLS"), PLAIN_HINT)
+            Failure::new(FailureKind::Tls, Why::about(url, "the server does not offer TLS"), PLAIN_HINT)
         }
         _ => {
             if let Some(tls) = chain.tls {
@@ -79,7 +79,7 @@ fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error:
             }
             if error.kind() == ConnectErrorKind::Tls {
                 let why = error.source().map_or_else(String::new, plain);
-                return Failure::new(FailureKind::Tls, format!("{url}: TLS: {why}"), CA_HINT);
+                return Failure::new(FailureKind::Tls, Why::about(url, format!("TLS: {why}")), CA_HINT);
             }
             io_failure(server, config, chain.io, error)
         }
@@ -108,7 +108,7 @@ pub(super) fn http_port(server: &ServerAddr) -> Failure {
 /// Returns the failure for a host name that cannot be resolved.
 pub(super) fn unknown_host(server: &ServerAddr, error: &io::Error) -> Failure {
     unreachable(
-        format!("{}: the host {:?} cannot be resolved: {error}", server.as_url_str(), server.host()),
+        Why::about(server.as_url_str(), format!("the host {:?} cannot be resolved: {error}", server.host())),
         "check the host name and DNS",
     )
 }
@@ -181,8 +181,9 @@ pub(super) fn combine_failures(failures: Vec<(ServerAddr, Failure)>) -> Failure 
     };
     let message = failures.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
     match failures.iter().min_by_key(|failure| rank(failure)) {
+        Some(only) if failures.len() == 1 => only.clone(),
         Some(best) => Failure::new(best.kind(), message, best.hint()),
-        None => unreachable("no server is configured".into(), "pass one with --server"),
+        None => unreachable("no server is configured", "pass one with --server"),
     }
 }
 
@@ -201,7 +202,7 @@ fn not_tls_hint(server: &ServerAddr, config: &ConnectConfig) -> &'static str {
     }
 }
 
-fn unreachable(message: String, hint: &str) -> Failure {
+fn unreachable(message: impl Into<Why>, hint: &str) -> Failure {
     Failure::new(FailureKind::Unreachable, message, hint)
 }
 
@@ -268,7 +269,7 @@ fn tls_failure(server: &ServerAddr, config: &ConnectConfig, error: &TlsError) ->
         ),
         error => (error.to_string(), CA_HINT),
     };
-    Failure::new(FailureKind::Tls, format!("{url}: TLS: {what}"), hint)
+    Failure::new(FailureKind::Tls, Why::about(url, format!("TLS: {what}")), hint)
 }
 
 /// Explains an error message of the server.
@@ -283,10 +284,10 @@ fn server_failure(server: &ServerAddr, config: &ConnectConfig, text: &str) -> Fa
     }
     // A server without TLS tries to parse the handshake as a NATS command.
     if lower.contains("unknown protocol operation") || lower.contains("parser error") {
-        let message = format!("{url}: TLS: the server returned an error: {text}");
+        let message = Why::about(url, format!("TLS: the server returned an error: {text}"));
         return Failure::new(FailureKind::Tls, message, not_tls_hint(server, config));
     }
-    let message = format!("{url}: the server returned an error: {text}");
+    let message = Why::about(url, format!("the server returned an error: {text}"));
     if lower.contains("tls") || lower.contains("secure connection") {
         return Failure::new(FailureKind::Tls, message, CA_HINT);
     }
@@ -314,7 +315,7 @@ fn io_failure(
     let url = server.as_url_str();
     match io {
         Some(io::ErrorKind::ConnectionRefused) => unreachable(
-            format!("{url}: connection refused"),
+            Why::about(url, "connection refused"),
             "start the server, or pass another address with --server",
         ),
         Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
@@ -322,11 +323,16 @@ fn io_failure(
         {
             let hint = "check the server's log, because it may not use TLS, or may require a client \
                 certificate (--tlscert and --tlskey)";
-            Failure::new(FailureKind::Tls, format!("{url}: the server aborted the TLS handshake"), hint)
+            Failure::new(FailureKind::Tls, Why::about(url, "the server aborted the TLS handshake"), hint)
         }
-        Some(kind) => unreachable(format!("{url}: {kind}"), "check the address, the port and the network"),
+        Some(kind) => {
+            unreachable(Why::about(url, kind.to_string()), "check the address, the port and the network")
+        }
         None if server.is_websocket() => unreachable(
-            format!("{url}: WebSocket connection failed: {}", error.source().map_or_else(String::new, plain)),
+            Why::about(
+                url,
+                format!("WebSocket connection failed: {}", error.source().map_or_else(String::new, plain)),
+            ),
             "use the port from the server's websocket block, with wss:// unless no_tls is set",
         ),
         None => {

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::base::failure::Why;
 use crate::base::name::PeerId;
 use crate::base::rules::Rules;
 use crate::decide::alert::AlertRules;
@@ -115,7 +116,7 @@ impl Watcher {
                 let by_server = round.targets.iter().map(answer).collect();
                 let listed = self.cluster.snapshot(AssetSnapshot::new(now), &round.targets);
                 let streams = [(step.view.groups[0].key.clone(), StreamRecords::of_listing(&listed))].into();
-                let connect_failure = self.connect_error.map(str::to_owned);
+                let connect_failure = self.connect_error.map(|reason| Why::about("tls://s1:4222", reason));
                 self.pipeline
                     .keeper()
                     .health_checked(HealthResponses { by_server, streams, connect_failure }, now);

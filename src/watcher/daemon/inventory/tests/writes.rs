@@ -178,7 +178,7 @@ fn persistent_inventory_failure_warns() {
     type Edit = fn(&mut Watcher);
     let cases: [(Edit, &str); 2] = [
         (
-            |it| it.connect_error = Some("tls://s1:4222: certificate expired"),
+            |it| it.connect_error = Some("certificate expired"),
             "cannot open a new connection: certificate expired.",
         ),
         (
