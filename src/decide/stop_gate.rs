@@ -40,7 +40,9 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use by_server::{Listing, ServerStop};
 pub(crate) use collector::{SNAPSHOT_INTERVAL, collect};
-pub(crate) use decision::{AssetQuorum, EvidenceKind, GateDecision, Safety};
+pub(crate) use decision::{
+    AssetQuorum, BrokenRoute, Checked, EvidenceKind, GateDecision, NotChecked, Safety,
+};
 pub(crate) use evidence::GateEvidence;
 pub(crate) use known_gaps::KnownGaps;
 pub(crate) use members::RemainingQuorum;

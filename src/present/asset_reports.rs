@@ -35,28 +35,28 @@ errors that a server does not report (`metawatch explain META_107`).";
 #[derive(Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct ImpactList {
     /// The version of this format.
-    v: u32,
+    pub(super) v: u32,
     #[serde(flatten)]
-    sums: AssetImpact,
+    pub(super) sums: AssetImpact,
     /// The peers that are offline.
-    offline: Vec<String>,
+    pub(super) offline: Vec<String>,
     /// The peers that are not known to be offline, but did not list their streams. If there are any,
     /// `complete` is false.
-    unresponsive: Vec<String>,
+    pub(super) unresponsive: Vec<String>,
     /// The streams and consumers that have no quorum or no leader.
-    unavailable: Vec<InGroup>,
+    pub(super) unavailable: Vec<InGroup>,
     /// The streams and consumers that are unavailable too if the replicas on unresponsive peers don't work.
-    possibly_unavailable: Vec<InGroup>,
+    pub(super) possibly_unavailable: Vec<InGroup>,
     /// The degraded streams and consumers.
-    no_margin: Vec<InGroup>,
+    pub(super) no_margin: Vec<InGroup>,
     /// The streams that have lost messages or are gone, up to 100 for each loss, and all consumers that
     /// will skip new messages. A META_109 event names at most five of each.
-    lost: Vec<InGroup<LostData>>,
+    pub(super) lost: Vec<InGroup<LostData>>,
     /// The peers that are catching up.
-    catch_up: Vec<CatchUp>,
+    pub(super) catch_up: Vec<CatchUp>,
     /// Descriptions of the checks that couldn't be performed this time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    unchecked: Vec<String>,
+    pub(super) unchecked: Vec<String>,
     #[serde(skip)]
     several_groups: bool,
     /// A headline for each meta group whose servers are all unreachable.

@@ -2,6 +2,7 @@
 //!
 //! These outputs are built from one `assessment`, so that they agree with each other.
 
+pub(crate) mod anonymous;
 pub(crate) mod assessment;
 pub(crate) mod asset_reports;
 pub(crate) mod assets;

@@ -5,6 +5,7 @@ mod next_step;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::anonymous::AnonymousDecision;
 use super::asset_reports::labelled;
 use crate::base::name::{join_some, printable, thousands};
 use crate::decide::asset_text::{counted, describe_asset_counts};
@@ -22,7 +23,7 @@ const DIFFERING_MAX: usize = 5;
 /// Whether it is safe to stop the servers. Decide by `code`, because a refusal can have an empty
 /// `blocking`.
 #[derive(Debug, Serialize, JsonSchema)]
-pub(crate) struct StopReport<'a> {
+pub(crate) struct StopReport<'a, D = &'a GateDecision> {
     /// The version of this format.
     v: u32,
     /// The overall result.
@@ -39,7 +40,7 @@ pub(crate) struct StopReport<'a> {
     #[serde(skip)]
     stop: &'a StopRequest,
     #[serde(flatten)]
-    decision: &'a GateDecision,
+    decision: D,
 }
 
 impl<'a> StopReport<'a> {
@@ -79,6 +80,21 @@ impl<'a> StopReport<'a> {
         };
         let watcher_heard = decision.has_checked(EvidenceKind::Watcher);
         Self { v: 1, verdict, code, summary, servers: &stop.servers, watcher_heard, stop, decision }
+    }
+
+    /// Leaves out the names of accounts, streams and consumers.
+    pub(crate) fn anonymous(self) -> impl Serialize {
+        let Self { v, verdict, code, summary, servers, watcher_heard, stop, decision } = self;
+        StopReport {
+            v,
+            verdict,
+            code,
+            summary,
+            servers,
+            watcher_heard,
+            stop,
+            decision: AnonymousDecision::of(decision),
+        }
     }
 
     /// Returns a one-line progress message for `--wait`, with the reason why the stop isn't safe yet.

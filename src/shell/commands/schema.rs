@@ -20,7 +20,7 @@ use crate::present::status::SystemStatus;
 use crate::present::stop_report::StopReport;
 use crate::present::table::ViewDocument;
 use crate::publish::history::{HistoryQuery, HistoryReply};
-use crate::shell::nats::service::{ANONYMOUS_FIELDS, AlertsReply};
+use crate::shell::nats::service::AlertsReply;
 use crate::shell::terminal::report::Out;
 
 #[derive(Debug, Args)]
@@ -116,7 +116,8 @@ fn with_optional_names(mut schema: Schema) -> Schema {
         if let Some(Value::Array(required)) = part.get_mut("required")
             && required.contains(&json!("account"))
         {
-            required.retain(|field| ANONYMOUS_FIELDS.iter().any(|kept| field == kept));
+            required
+                .retain(|field| ["account", "stream", "reason", "because"].iter().all(|name| field != name));
         }
     });
     relax.transform(&mut schema);

@@ -40,7 +40,6 @@ use crate::publish::event::heartbeat::worst_first;
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{LinkEvent, Operation};
 use micro::{Endpoint, MicroService, PendingRequest, QUEUE, Response, ServiceError, Verb};
-pub(in crate::shell) use query::ANONYMOUS_FIELDS;
 use query::AssetQuery;
 use rounds::RequestQueue;
 pub(crate) use rounds::Rounds;

@@ -89,7 +89,7 @@ impl Outage {
             AssetQuery::Impact(filter) => query::impact(filter, &self.result.view, &self.assets, names),
             AssetQuery::OkToStop(stop) => {
                 let decision = fixture::gather(&mut cluster(), stop, fixture::answer).decision(stop);
-                query::response(&StopReport::new(stop, &decision), names)
+                query::ok_to_stop(StopReport::new(stop, &decision), names)
             }
         }
     }

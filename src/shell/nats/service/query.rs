@@ -2,8 +2,7 @@
 //! their responses.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::Deserialize;
 
 use super::micro::ServiceError;
 use super::{service_error, to_json};
@@ -12,12 +11,9 @@ use crate::decide::impact::{AssetFilter, AssetReports};
 use crate::decide::stop_gate::StopRequest;
 use crate::observe::view::ClusterView;
 use crate::observe::wire::version::version;
+use crate::present::anonymous::AnonymousImpact;
 use crate::present::asset_reports::ImpactList;
-
-/// The JSON fields of a stream or consumer that are kept with `--no-asset-names`. Free-text reasons aren't
-/// among them, because they can contain names.
-pub(in crate::shell) const ANONYMOUS_FIELDS: [&str; 9] =
-    ["group", "state", "replicas", "online", "in_sync", "needed", "loses_messages", "losses", "broken"];
+use crate::present::stop_report::StopReport;
 
 /// A parsed `impact` or `ok-to-stop` request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,28 +83,13 @@ pub(super) fn impact(
             "unknown account or stream; check the spelling, or send {} to list everything that is affected";
         return service_error(404, why);
     }
-    response(&ImpactList::new(view, reports).only(filter), names)
+    let list = ImpactList::new(view, reports).only(filter);
+    if names { to_json(&list) } else { to_json(&AnonymousImpact::of(&list)) }
 }
 
-/// Serializes a response. Unless `names` is set, removes the names of accounts, streams and consumers.
-pub(super) fn response(document: &impl Serialize, names: bool) -> Result<Bytes, ServiceError> {
-    if names {
-        return to_json(document);
-    }
-    let mut document = serde_json::to_value(document).unwrap_or_default();
-    remove_names(&mut document);
-    to_json(&document)
-}
-
-fn remove_names(value: &mut Value) {
-    match value {
-        Value::Object(asset) if asset.contains_key("account") => {
-            asset.retain(|key, _| ANONYMOUS_FIELDS.contains(&key.as_str()));
-        }
-        Value::Object(fields) => fields.values_mut().for_each(remove_names),
-        Value::Array(entries) => entries.iter_mut().for_each(remove_names),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
-    }
+/// Returns the output of `metawatch ok-to-stop`.
+pub(super) fn ok_to_stop(report: StopReport<'_>, names: bool) -> Result<Bytes, ServiceError> {
+    if names { to_json(&report) } else { to_json(&report.anonymous()) }
 }
 
 #[cfg(test)]

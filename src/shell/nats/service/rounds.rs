@@ -214,7 +214,7 @@ impl Worker {
                         Ok(evidence) => evidence.decision(stop).decided_at(clock.now()),
                         Err(why) => GateDecision::cannot_tell(why.clone()),
                     };
-                    query::response(&StopReport::new(stop, &decision), names)
+                    query::ok_to_stop(StopReport::new(stop, &decision), names)
                 }
             }
         };

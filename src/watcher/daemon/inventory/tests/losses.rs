@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::observe::inventory::{ConsumersAhead, InventoryRefresh};
+use crate::present::anonymous::AnonymousImpact;
 
 type Edit = fn(&mut FakeCluster);
 
@@ -236,4 +237,33 @@ fn vanished_stream_is_forgotten_after_a_week() {
         watcher.run(3);
         assert_eq!(remembers_r1(&mut watcher), is_remembered);
     }
+}
+
+#[test]
+fn anonymous_responses_differ_only_in_names() {
+    /// Removes each field that can name a stream.
+    fn strip(value: &mut Value) {
+        let names = ["account", "account_name", "stream", "consumer", "reason", "because"];
+        if let Some(fields) = value.as_object_mut() {
+            let is_asset = fields.contains_key("account");
+            fields.retain(|key, _| key != "lost_streams" && !(is_asset && names.contains(&key.as_str())));
+            fields.values_mut().for_each(strip);
+        }
+        value.as_array_mut().into_iter().flatten().for_each(strip);
+    }
+    let mut watcher = watched();
+    watcher.cluster.store(3, "R1", [1, 5, 5]);
+    watcher.cluster.store(3, "R3", [1, 500, 500]);
+    watcher.cluster.restarts.push(3);
+    watcher.run(20);
+    let (list, stop) = (watcher.impact(), StopRequest { any: true, ..StopRequest::default() });
+    assert_eq!(json!(list)["catch_up"][0]["lost_streams"], "APP/R1");
+    let decision = gate::fixture::ask(&watcher.cluster, &stop);
+    assert!(!decision.blocking.is_empty() && !decision.interrupted.is_empty(), "{decision:#?}");
+    let report = || StopReport::new(&stop, &decision);
+    let mut named = json!([list, report()]);
+    let anonymous = json!([AnonymousImpact::of(&list), report().anonymous()]);
+    assert!(!anonymous.to_string().contains("APP"), "{anonymous:#}");
+    strip(&mut named);
+    assert_eq!(anonymous, named);
 }
