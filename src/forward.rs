@@ -3,7 +3,7 @@
 //! This is a pure state machine. `shell::forward` feeds it alert events and heartbeats, sends the HTTP
 //! requests ("posts") that `poll_post` returns, and passes each response to `handle_response`. It tracks
 //! which alerts are open and what each receiver has accepted, and posts the difference. Events update that
-//! state immediately, and heartbeats correct it if an event was lost (`Dispatcher::reconcile`).
+//! state immediately, and heartbeats correct it if an event was lost (`NotificationRouter::reconcile`).
 //!
 //! In this module, a *page* is a critical alert that wakes someone. An alert is *folded* if it is only a
 //! symptom of a lost quorum, in which case it doesn't page by itself. The *quiet alert* is `MetawatchQuiet`,
@@ -20,10 +20,10 @@
 //! | `Systems` | what the watchers have reported: the incidents, and each system's last heartbeat |
 //! | `SilenceDetector` | what is needed to word and time the quiet alert |
 //! | `HistoryCursor` | when to ask the watchers for missed events |
-//! | `Dispatcher` | the `HeldNotifications`, the `DeferredResolutions`, the open `Alerts` and each `Receiver` |
+//! | `NotificationRouter` | the `HeldNotifications`, the `DeferredResolutions`, the open `Alerts` and each `Receiver` |
 //!
 //! An event becomes a `Notification`, which passes through these stages in order. A notification that is
-//! derived from heartbeats starts at the second stage, and the quiet alert at the third. `Dispatcher` connects
+//! derived from heartbeats starts at the second stage, and the quiet alert at the third. `NotificationRouter` connects
 //! the second to the fifth.
 //!
 //! | stage | module | its job |
@@ -39,12 +39,12 @@
 //! The forwarder makes three promises, in order of importance:
 //!
 //! 1. While an outage lasts, a page about it is open (`resolutions`, `evidence`).
-//! 2. Every page is eventually resolved (`orphans`, `Dispatcher::expire`).
+//! 2. Every page is eventually resolved (`orphans`, `NotificationRouter::expire`).
 //! 3. An outage pages only once (`held`, `audience`).
 //!
 //! Four rules let it recover from mistakes:
 //!
-//! - Open alerts are re-sent (`Dispatcher::reconcile`, `silence`, `pacing`).
+//! - Open alerts are re-sent (`NotificationRouter::reconcile`, `silence`, `pacing`).
 //! - Every wait has a limit, and affects only its own meta group (`resolutions`, `evidence`).
 //! - A watcher that sees no servers counts as absent (`blind`).
 //! - After a start, only faults that still exist page (`held`).
@@ -60,11 +60,9 @@
 mod accepted;
 pub(crate) mod alertmanager;
 mod alerts;
-pub(crate) mod answer;
 mod audience;
 mod blind;
 mod delivery_log;
-mod dispatcher;
 mod document;
 mod held;
 mod identity;
@@ -76,6 +74,8 @@ mod pacing;
 pub(crate) mod ping;
 mod receiver;
 mod resolutions;
+pub(crate) mod response;
+mod router;
 mod saved;
 mod silence;
 mod silence_cause;
@@ -87,25 +87,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::log::Line;
-use crate::base::name::printable;
 use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::base::text::printable;
 use crate::message::incidents::{Learned, Missed, Novelty};
 use crate::message::{Event, Heartbeat, State};
 use crate::present::runbook::RunbookUrl;
 use crate::publish::history::{HistoryQuery, HistoryReply, IncidentRecord};
-use answer::Answer;
 pub(crate) use audience::ReceiverAudience;
-use dispatcher::Dispatcher;
 use document::Document;
 use held::{Arrival, LATE_WAIT};
 use missed_events::HistoryCursor;
 use notification::Notification;
 use receiver::{Receiver, ReceiverBacklog};
+use response::HttpResponse;
+use router::NotificationRouter;
 pub(crate) use saved::SavedForward;
 use silence::SilenceDetector;
 pub(crate) use silence_cause::ConnectionStatus;
 use systems::evidence::AlertSubject;
-use systems::{SystemId, Systems};
+use systems::{SystemKey, Systems};
 
 /// The largest number of open alerts that are tracked.
 const ALERTS_MAX: usize = 1_000;
@@ -153,12 +153,12 @@ pub(crate) struct Post {
 pub(crate) struct Forward {
     /// Whether the subscription to heartbeats was denied. While this is set, missing heartbeats are not
     /// reported. Any heartbeat clears it.
-    pub(crate) deaf: bool,
+    pub(crate) are_heartbeats_denied: bool,
     rules: ForwardRules,
     systems: Systems,
     silence: SilenceDetector,
     history_cursor: HistoryCursor,
-    dispatcher: Dispatcher,
+    router: NotificationRouter,
     /// The time until which the pages from the state file are held; `None` afterwards.
     restored_until: Option<Stamp>,
 }
@@ -168,11 +168,15 @@ impl Forward {
     pub(crate) fn new(receivers: Vec<(ReceiverKind, String)>, rules: ForwardRules, now: Stamp) -> Self {
         let receivers = receivers.into_iter().map(|(kind, name)| Receiver::new(kind, name)).collect();
         Self {
-            deaf: false,
+            are_heartbeats_denied: false,
             systems: Systems::new(now),
             silence: SilenceDetector::new(now),
             history_cursor: HistoryCursor::default(),
-            dispatcher: Dispatcher { receivers, only_firing: rules.only_firing, ..Dispatcher::default() },
+            router: NotificationRouter {
+                receivers,
+                only_firing: rules.only_firing,
+                ..NotificationRouter::default()
+            },
             restored_until: None,
             rules,
         }
@@ -182,14 +186,14 @@ impl Forward {
     /// the same name. Call this before [`Self::restore`], which uses the hash to find the receiver's saved
     /// queue.
     pub(crate) fn set_fingerprint(&mut self, receiver: usize, fingerprint: &str) {
-        if let Some(receiver) = self.dispatcher.receivers.get_mut(receiver) {
+        if let Some(receiver) = self.router.receivers.get_mut(receiver) {
             fingerprint.clone_into(&mut receiver.fingerprint);
         }
     }
 
     /// Sets whether a receiver is a program, a chat or a pager.
     pub(crate) fn set_audience(&mut self, receiver: usize, audience: ReceiverAudience) {
-        if let Some(receiver) = self.dispatcher.receivers.get_mut(receiver) {
+        if let Some(receiver) = self.router.receivers.get_mut(receiver) {
             receiver.audience = audience;
         }
     }
@@ -202,13 +206,13 @@ impl Forward {
     /// Applies `--only-critical` to webhooks and chats. Alertmanager is unaffected, because it routes by
     /// severity itself.
     pub(crate) fn set_only_critical(&mut self) {
-        self.dispatcher.receivers.iter_mut().for_each(|receiver| receiver.only_critical = true);
+        self.router.receivers.iter_mut().for_each(|receiver| receiver.only_critical = true);
     }
 
     /// Applies `--runbook-url`. A link is added only when a body is rendered, so it is never saved, and affects
     /// neither what is sent nor when.
     pub(crate) fn set_runbook_url(&mut self, base: &RunbookUrl) {
-        self.dispatcher.receivers.iter_mut().for_each(|receiver| receiver.runbook_url = Some(base.clone()));
+        self.router.receivers.iter_mut().for_each(|receiver| receiver.runbook_url = Some(base.clone()));
     }
 
     /// Records the state of the connection on which alerts and heartbeats arrive.
@@ -219,16 +223,16 @@ impl Forward {
     /// Continues from a saved state. Call this before anything else.
     pub(crate) fn restore(&mut self, saved: SavedForward, now: Stamp) -> Vec<Line> {
         self.restored_until = saved.held_until_ns.map(|wall_ns| Stamp::at_wall(wall_ns, now));
-        saved.restore(&mut self.dispatcher, &mut self.systems, now)
+        saved.restore(&mut self.router, &mut self.systems, now)
     }
 
     /// Delays the pages that were restored from the state file, because they may have resolved while the
     /// forwarder was down. Call this after [`Self::restore`].
     pub(crate) fn hold_restored_pages(&mut self, now: Stamp) {
         let until = *self.restored_until.insert(held::restored_until(self.restored_until, now));
-        self.dispatcher.revision += 1;
-        self.dispatcher.alerts.hold(until);
-        for receiver in &mut self.dispatcher.receivers {
+        self.router.revision += 1;
+        self.router.alerts.hold(until);
+        for receiver in &mut self.router.receivers {
             if let ReceiverBacklog::Events(queue) = &mut receiver.backlog {
                 queue.delay_pages(until);
             }
@@ -238,24 +242,24 @@ impl Forward {
     /// Returns the content for the state file: the open alerts, the undelivered events and what each webhook
     /// has accepted.
     pub(crate) fn save(&self) -> SavedForward {
-        let Dispatcher { held, deferred, .. } = &self.dispatcher;
+        let NotificationRouter { held, deferred, .. } = &self.router;
         let held_until = held.next_release_at().into_iter().chain(self.restored_until).min();
         if held.next_release_at().is_none() && deferred.resolutions().next().is_none() {
-            return SavedForward::of(&self.dispatcher, &self.systems, held_until);
+            return SavedForward::of(&self.router, &self.systems, held_until);
         }
         // The state file has no place for held notifications and deferred resolutions, so save them as queued.
         // They still won't page at once, because all restored pages are delayed after a restart.
-        let (mut dispatcher, mut systems) = (self.dispatcher.clone(), self.systems.clone());
-        while let Some(until) = dispatcher.held.next_release_at() {
-            dispatcher.release_overdue(&mut systems, until);
+        let (mut router, mut systems) = (self.router.clone(), self.systems.clone());
+        while let Some(until) = router.held.next_release_at() {
+            router.release_overdue(&mut systems, until);
         }
         let deferred: Vec<_> =
-            dispatcher.deferred.resolutions().map(|it| (it.incident.clone(), it.written_ns)).collect();
+            router.deferred.resolutions().map(|it| (it.incident.clone(), it.written_ns)).collect();
         for (incident, written_ns) in deferred {
             let written_at = Stamp::at_wall(written_ns, systems.started);
-            dispatcher.send_deferred(&incident, &mut systems, written_at);
+            router.send_deferred(&incident, &mut systems, written_at);
         }
-        SavedForward::of(&dispatcher, &systems, held_until)
+        SavedForward::of(&router, &systems, held_until)
     }
 
     /// Handles a received alert event. `raw` is its original payload.
@@ -269,7 +273,7 @@ impl Forward {
             return Vec::new();
         }
         let mut lines = self.deduplicate(event, raw, self.arrival_of(event, now), now);
-        lines.extend(self.dispatcher.send_due_resolutions(None, &mut self.systems, now));
+        lines.extend(self.router.send_due_resolutions(None, &mut self.systems, now));
         lines
     }
 
@@ -299,17 +303,17 @@ impl Forward {
         } else if event.state == State::Resolved {
             self.systems.record_resolution(&AlertSubject::of(&notification.identity), now);
         }
-        self.dispatcher.hold_if_late(notification, arrival, &mut self.systems, now)
+        self.router.hold_if_late(notification, arrival, &mut self.systems, now)
     }
 
     /// Queues a test alert for all receivers.
     pub(crate) fn test(&mut self, now: Stamp) -> Vec<Line> {
-        self.dispatcher.fan_out(Notification::of_test(now), &mut self.systems, now)
+        self.router.fan_out(Notification::of_test(now), &mut self.systems, now)
     }
 
     /// Handles a received heartbeat.
     pub(crate) fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
-        self.deaf = false;
+        self.are_heartbeats_denied = false;
         let saved = |it: &Systems| {
             let system = it.get(&heartbeat.system).map(|it| (it.had_meta_group(), it.removed.clone()));
             (it.incidents.expected(), system)
@@ -320,8 +324,8 @@ impl Forward {
         } else {
             self.apply_heartbeat(heartbeat, now)
         };
-        self.dispatcher.revision += u64::from(saved(&self.systems) != before);
-        self.systems.forget_evidence(self.deaf, self.rules.keep, now);
+        self.router.revision += u64::from(saved(&self.systems) != before);
+        self.systems.forget_evidence(self.are_heartbeats_denied, self.rules.keep, now);
         lines
     }
 
@@ -332,15 +336,15 @@ impl Forward {
         let learned = self.systems.incidents.heartbeat(heartbeat, uptime);
         let mut answering = heartbeat.groups.iter().filter_map(|group| group.answering.zip(group.size));
         if answering.any(|(answering, size)| answering < size) {
-            self.dispatcher.alerts.stop_repeating_resolutions(&mut self.dispatcher.receivers);
+            self.router.alerts.stop_repeating_resolutions(&mut self.router.receivers);
         }
         for listed in &heartbeat.active {
-            self.dispatcher.alerts.set_system(&listed.incident, &heartbeat.system);
+            self.router.alerts.set_system(&listed.incident, &heartbeat.system);
         }
         let mut lines = self.record_system_watched(heartbeat, &learned, now);
         // Resolutions wait for a fresh heartbeat from their system. If the system's ID has changed, none will
         // arrive under the old ID, so stop waiting for it.
-        self.systems.forget_evidence(self.deaf, self.rules.keep, now);
+        self.systems.forget_evidence(self.are_heartbeats_denied, self.rules.keep, now);
         for Missed { incident, before } in learned.missed {
             let missed = Notification { before, ..Notification::of_incident(&incident, heartbeat, now) };
             // The notification's ID is built from the incident's `seq`. Heartbeats can resolve and reopen an
@@ -348,13 +352,13 @@ impl Forward {
             // duplicate.
             let may_be_known = before == Some(State::Resolved) || incident.state == State::Resolved;
             let missed = if may_be_known { missed.with_unique_id(now) } else { missed };
-            lines.extend(self.dispatcher.hold_if_late(missed, Arrival::AfterGap, &mut self.systems, now));
+            lines.extend(self.router.hold_if_late(missed, Arrival::AfterGap, &mut self.systems, now));
         }
         let Heartbeat { system, monitor, timestamp, .. } = heartbeat;
         if !self.systems.incidents.is_late(system, &monitor.instance, timestamp, uptime) {
             let watched = self.systems.record_heartbeat(heartbeat, now);
-            self.dispatcher.deferred.count_wait(heartbeat, watched, &self.systems, now);
-            lines.extend(self.dispatcher.reconcile(heartbeat, &mut self.systems, now));
+            self.router.deferred.count_wait(heartbeat, watched, &self.systems, now);
+            lines.extend(self.router.reconcile(heartbeat, &mut self.systems, now));
         }
         lines
     }
@@ -364,7 +368,7 @@ impl Forward {
         let mut lines = Vec::new();
         for resolution in self.silence.record_system_watched(heartbeat, learned, &mut self.systems, now) {
             lines.push(Line::warn("heartbeats have resumed"));
-            lines.extend(self.dispatcher.defer_resolution(resolution.into(), &mut self.systems, now));
+            lines.extend(self.router.defer_resolution(resolution.into(), &mut self.systems, now));
         }
         lines.extend(self.forget_systems(&heartbeat.system, now));
         if learned.too_many {
@@ -378,7 +382,7 @@ impl Forward {
     }
 
     /// Resolves the alerts of systems that were renamed or removed. `live` has just sent a heartbeat.
-    fn forget_systems(&mut self, live: &SystemId, now: Stamp) -> Vec<Line> {
+    fn forget_systems(&mut self, live: &SystemKey, now: Stamp) -> Vec<Line> {
         let gone = self.systems.gone(live, self.rules.keep, now);
         if gone.is_empty() {
             return Vec::new();
@@ -389,7 +393,7 @@ impl Forward {
             (state.silence, state.evidence) = (None, None);
             let resolution = Notification::of_gone(self.systems.heartbeat_gap(system, now), last, now);
             lines.push(Line::warn(resolution.summary()));
-            lines.extend(self.dispatcher.fan_out(resolution.after_firing(), &mut self.systems, now));
+            lines.extend(self.router.fan_out(resolution.after_firing(), &mut self.systems, now));
         }
         lines
     }
@@ -411,18 +415,18 @@ impl Forward {
         let Some((since, is_first)) = self.history_cursor.advance(reply, &mut self.systems, now) else {
             return Vec::new();
         };
-        self.dispatcher.revision += u64::from(is_first);
+        self.router.revision += u64::from(is_first);
         let mut lines = Vec::new();
         for record in reply.incidents.iter().filter(|record| !record.end_unknown) {
             if record.lasted_until(since)
-                || self.dispatcher.alerts.open_incidents().contains_key(&record.incident)
+                || self.router.alerts.open_incidents().contains_key(&record.incident)
             {
                 lines.extend(self.replay(record, now));
             } else if is_first {
                 orphans::record_earlier_page(record, &mut self.systems, now);
             }
         }
-        lines.extend(self.dispatcher.send_due_resolutions(None, &mut self.systems, now));
+        lines.extend(self.router.send_due_resolutions(None, &mut self.systems, now));
         lines
     }
 
@@ -442,7 +446,7 @@ impl Forward {
                 (true, true) => Arrival::InTime,
                 (true, false) => Arrival::AfterGap,
                 (false, true)
-                    if event.state == State::Resolved && !self.dispatcher.held.contains(&event.incident) =>
+                    if event.state == State::Resolved && !self.router.held.contains(&event.incident) =>
                 {
                     Arrival::InTime
                 }
@@ -458,20 +462,19 @@ impl Forward {
     pub(crate) fn handle_timeout(&mut self, now: Stamp) -> Vec<Line> {
         let expected = self.systems.incidents.expected();
         let mut lines = self.report_missing_heartbeats(now);
-        self.dispatcher.revision += u64::from(self.systems.incidents.expected() != expected);
-        self.dispatcher.revision +=
-            u64::from(self.restored_until.take_if(|at| now.has_reached(*at)).is_some());
-        lines.extend(self.dispatcher.release_overdue(&mut self.systems, now));
+        self.router.revision += u64::from(self.systems.incidents.expected() != expected);
+        self.router.revision += u64::from(self.restored_until.take_if(|at| now.has_reached(*at)).is_some());
+        lines.extend(self.router.release_overdue(&mut self.systems, now));
         lines.extend(self.expire_alerts(now));
-        self.systems.forget_evidence(self.deaf, self.rules.keep, now);
-        lines.extend(self.dispatcher.send_unwatched_resolutions(&mut self.systems, now));
-        self.dispatcher.alerts.forget_resolved(&mut self.dispatcher.receivers, now);
+        self.systems.forget_evidence(self.are_heartbeats_denied, self.rules.keep, now);
+        lines.extend(self.router.send_unwatched_resolutions(&mut self.systems, now));
+        self.router.alerts.forget_resolved(&mut self.router.receivers, now);
         lines
     }
 
     /// Returns the time at which `MetawatchQuiet` fires unless a heartbeat arrives first.
     fn quiet_at(&self) -> Option<Stamp> {
-        let overdue = self.systems.incidents.quiet_at().filter(|_| !self.deaf)?;
+        let overdue = self.systems.incidents.quiet_at().filter(|_| !self.are_heartbeats_denied)?;
         Some(self.systems.started.plus(overdue))
     }
 
@@ -479,16 +482,16 @@ impl Forward {
         let mut lines = Vec::new();
         for (alert, has_new_cause) in self.silence.resend(&mut self.systems, now) {
             if has_new_cause {
-                lines.extend(self.dispatcher.defer_resolution(alert.into(), &mut self.systems, now));
+                lines.extend(self.router.defer_resolution(alert.into(), &mut self.systems, now));
             } else {
-                self.dispatcher.enqueue_at_pagers(&alert, now);
+                self.router.enqueue_at_pagers(&alert, now);
             }
         }
         if self.quiet_at().is_some_and(|at| now.has_reached(at)) {
-            self.dispatcher.alerts.stop_repeating_resolutions(&mut self.dispatcher.receivers);
+            self.router.alerts.stop_repeating_resolutions(&mut self.router.receivers);
             for (alert, line) in self.silence.fire(&mut self.systems, now) {
                 lines.push(line);
-                lines.extend(self.dispatcher.defer_resolution(alert.into(), &mut self.systems, now));
+                lines.extend(self.router.defer_resolution(alert.into(), &mut self.systems, now));
             }
         }
         lines
@@ -497,26 +500,31 @@ impl Forward {
     /// Resolves the alerts of the systems that have been unmonitored for `--keep`.
     fn expire_alerts(&mut self, now: Stamp) -> Vec<Line> {
         let expired = self.systems.take_expired(self.rules.keep, now);
-        expired.iter().flat_map(|system| self.dispatcher.expire(system, &mut self.systems, now)).collect()
+        expired.iter().flat_map(|system| self.router.expire(system, &mut self.systems, now)).collect()
     }
 
     /// Returns the next post for any receiver that is not busy, and marks it as in flight.
     pub(crate) fn poll_post(&mut self, now: Stamp) -> Option<Post> {
-        let mut receivers = self.dispatcher.receivers.iter_mut().enumerate();
+        let mut receivers = self.router.receivers.iter_mut().enumerate();
         receivers.find_map(|(receiver, it)| {
-            it.poll_post(receiver, self.dispatcher.alerts.by_identity(), &self.systems, now)
+            it.poll_post(receiver, self.router.alerts.by_identity(), &self.systems, now)
         })
     }
 
     /// Whether a receiver's in-flight post is outdated, because its incident has since resolved or fired
     /// again. Such a post must neither open nor resolve a page.
     pub(crate) fn is_already_over(&self, receiver: usize) -> bool {
-        self.dispatcher.receivers.get(receiver).is_some_and(|receiver| receiver.is_already_over)
+        self.router.receivers.get(receiver).is_some_and(|receiver| receiver.is_already_over)
     }
 
     /// Handles a receiver's response to its in-flight post.
-    pub(crate) fn handle_response(&mut self, receiver: usize, answer: &Answer, now: Stamp) -> Vec<Line> {
-        let Dispatcher { receivers, alerts, revision, .. } = &mut self.dispatcher;
+    pub(crate) fn handle_response(
+        &mut self,
+        receiver: usize,
+        answer: &HttpResponse,
+        now: Stamp,
+    ) -> Vec<Line> {
+        let NotificationRouter { receivers, alerts, revision, .. } = &mut self.router;
         let Some(receiver) = receivers.get_mut(receiver).filter(|it| it.in_flight) else { return Vec::new() };
         *revision += 1;
         let lines = receiver.handle_response(answer, now);
@@ -526,21 +534,19 @@ impl Forward {
 
     /// Records the time on an Alertmanager's clock, in nanoseconds since 1970, to correct for clock skew.
     pub(crate) fn set_clock(&mut self, receiver: usize, clock_ns: i64, now: Stamp) {
-        if let Some(posted) =
-            self.dispatcher.receivers.get_mut(receiver).and_then(|it| it.backlog.states_mut())
-        {
+        if let Some(posted) = self.router.receivers.get_mut(receiver).and_then(|it| it.backlog.states_mut()) {
             posted.set_skew(clock_ns.saturating_sub(now.wall_ns()));
         }
     }
 
     /// Returns a counter that increases whenever the state file needs to be written again.
     pub(crate) fn revision(&self) -> u64 {
-        self.dispatcher.revision
+        self.router.revision
     }
 
     /// Returns the time at which the next timer expires or the next post is due.
     pub(crate) fn next_wake(&self, now: Stamp) -> Option<Stamp> {
-        let (Dispatcher { receivers, alerts, held, .. }, systems) = (&self.dispatcher, &self.systems);
+        let (NotificationRouter { receivers, alerts, held, .. }, systems) = (&self.router, &self.systems);
         let resends = systems.iter().filter_map(|(_, it)| self.silence.resend_at(it, systems.started, now));
         let kept = systems.silences().map(|silence| silence.since.plus(self.rules.keep));
         let kept = kept.filter(|at| !now.has_reached(*at));
@@ -557,13 +563,13 @@ impl Forward {
 
     /// Whether all notifications that are due have been delivered.
     pub(crate) fn is_idle(&self, now: Stamp) -> bool {
-        let Dispatcher { receivers, alerts, .. } = &self.dispatcher;
+        let NotificationRouter { receivers, alerts, .. } = &self.router;
         receivers.iter().all(|receiver| receiver.is_idle(alerts.by_identity(), &self.systems, now))
     }
 
     /// Returns the number of events that are queued for webhooks.
     pub(crate) fn waiting(&self) -> usize {
-        let queues = self.dispatcher.receivers.iter().filter_map(|receiver| receiver.backlog.queue());
+        let queues = self.router.receivers.iter().filter_map(|receiver| receiver.backlog.queue());
         queues.map(|queue| queue.len()).sum()
     }
 }

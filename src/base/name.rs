@@ -1,4 +1,4 @@
-//! Server names and peer IDs, and functions that escape untrusted text for terminals and NATS subjects.
+//! Server names and peer IDs.
 //!
 //! Peers are identified by their IDs. Names are only for display, because a leader lists every peer by its ID
 //! but may not know its name.
@@ -14,6 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use smol_str::SmolStr;
 
+use super::text::printable;
 pub(crate) use short::{ShortNames, elided, first_label};
 
 /// The longest name that is kept in full, in bytes. nats-server allows longer ones, but nobody reads them.
@@ -175,10 +176,7 @@ impl Name {
     }
 
     fn truncated(text: &str) -> Self {
-        let mut end = NAME_BYTES_MAX - 16;
-        while !text.is_char_boundary(end) {
-            end -= 1;
-        }
+        let end = text.floor_char_boundary(NAME_BYTES_MAX - 16);
         Self(SmolStr::new(format!("{}…{}", &text[..end], PeerId::of_server(text))))
     }
 
@@ -230,135 +228,9 @@ impl From<&str> for Name {
     }
 }
 
-/// Makes `text` safe for a terminal or a header. Characters that could move the cursor, change colours,
-/// reorder the text or end the line are replaced by their codes.
-pub(crate) fn printable(text: &str) -> Cow<'_, str> {
-    if !text.chars().any(is_hidden) {
-        return Cow::Borrowed(text);
-    }
-    let mut shown = String::with_capacity(text.len() + 16);
-    for character in text.chars() {
-        if is_hidden(character) {
-            shown.push_str(&format!("\\u{{{:x}}}", u32::from(character)));
-        } else {
-            shown.push(character);
-        }
-    }
-    Cow::Owned(shown)
-}
-
-/// Whether a character is unprintable: a control character, a line separator, or a directional or zero-width
-/// mark.
-fn is_hidden(character: char) -> bool {
-    character.is_control()
-        || matches!(character,
-            '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}'
-            | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
-}
-
-/// At most this many names are listed in one sentence.
-pub(crate) const NAMES_LISTED_MAX: usize = 4;
-
-/// Formats a parser's error as one short, escaped line, because the error may quote any part of the input.
-pub(crate) fn parser_error(error: impl fmt::Display) -> String {
-    printable(&shortened(&error.to_string(), 200)).into_owned()
-}
-
-/// Joins names for a sentence. The first four are listed: `s1, s2, s3, s4 and 3 more`.
-pub(crate) fn join_some(names: impl IntoIterator<Item = String>) -> String {
-    let mut names = names.into_iter();
-    let listed: Vec<String> = names.by_ref().take(NAMES_LISTED_MAX).collect();
-    let more = names.count();
-    let listed = listed.join(", ");
-    if more > 0 { format!("{listed} and {more} more") } else { listed }
-}
-
-/// Formats a number with thousands separators: `10,001`.
-pub(crate) fn thousands(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::with_capacity(digits.len() * 4 / 3);
-    for (place, digit) in digits.char_indices() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
-/// Formats a byte count in decimal units: `1.5 GB`.
-pub(crate) fn bytes(amount: u64) -> String {
-    let units = ["kB", "MB", "GB", "TB", "PB", "EB"];
-    let mut scaled = amount as f64;
-    let mut unit = "bytes";
-    for next in units {
-        // From 999.5 on, the value would be rounded to 1,000, so it needs the next unit.
-        if scaled < 999.5 {
-            break;
-        }
-        (scaled, unit) = (scaled / 1_000.0, next);
-    }
-    let digits = if unit == "bytes" || scaled >= 99.95 { 0 } else { 1 };
-    format!("{scaled:.digits$} {unit}")
-}
-
-/// Returns the beginning of `text`, at most `limit` bytes long, with `…` at the end if something was left
-/// out.
-pub(crate) fn shortened(text: &str, limit: usize) -> String {
-    if text.len() <= limit {
-        return text.to_owned();
-    }
-    let most = limit.saturating_sub('…'.len_utf8());
-    let end = (0..=most).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
-    format!("{}…", &text[..end])
-}
-
-/// Whether `text` is a valid subject to publish to: it has no empty tokens, wildcards or whitespace.
-pub(crate) fn is_subject(text: &str) -> bool {
-    let is_odd = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '*' | '>');
-    text.split('.').all(|token| !token.is_empty() && !token.contains(is_odd))
-}
-
-/// Escapes `text` as one subject token by percent-encoding `.`, `*`, `>`, `%`, whitespace and unprintable
-/// characters. The result is never empty.
-pub(crate) fn subject_token(text: &str) -> String {
-    if text.is_empty() {
-        return "_".to_owned();
-    }
-    let mut token = String::with_capacity(text.len());
-    for character in text.chars() {
-        let unsafe_here = matches!(character, '.' | '*' | '>' | '%') || character.is_whitespace();
-        if unsafe_here || is_hidden(character) {
-            let mut bytes = [0; 4];
-            for byte in character.encode_utf8(&mut bytes).bytes() {
-                token.push_str(&format!("%{byte:02X}"));
-            }
-        } else {
-            token.push(character);
-        }
-    }
-    token
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bytes_are_formatted_in_decimal_units() {
-        let listed = [
-            (0, "0 bytes"),
-            (999, "999 bytes"),
-            (1_000, "1.0 kB"),
-            (93_400_000_000, "93.4 GB"),
-            (99_960_000_000, "100 GB"),
-            (999_700_000_000, "1.0 TB"),
-            (u64::MAX, "18.4 EB"),
-        ];
-        for (amount, words) in listed {
-            assert_eq!(bytes(amount), words);
-        }
-    }
 
     #[test]
     fn peer_ids_match_real_servers() {
@@ -398,12 +270,6 @@ mod tests {
     }
 
     #[test]
-    fn malformed_and_wildcard_subjects_are_invalid() {
-        assert!(["a", "_INBOX.metawatch", "$SYS.x"].into_iter().all(is_subject));
-        assert!(!["", "a..b", ".a", "a.", "a.*", "a.>", "a>", "a b", "a\n"].into_iter().any(is_subject));
-    }
-
-    #[test]
     fn truncated_names_stay_distinct() {
         let long = "é".repeat(5_000);
         let other = format!("{long}x");
@@ -422,24 +288,5 @@ mod tests {
             proptest::prop_assert_eq!(&names.0.clone(), &names.0);
             proptest::prop_assert_eq!((names.0.cmp(&names.1), names.0 == names.1), (one.cmp(&two), one == two));
         }
-    }
-
-    #[test]
-    fn join_some_lists_four_names() {
-        let listed = |count: usize| join_some((1..=count).map(|number| format!("s{number}")));
-        assert_eq!([listed(0), listed(1), listed(4)], ["", "s1", "s1, s2, s3, s4"]);
-        assert_eq!(listed(7), "s1, s2, s3, s4 and 3 more");
-    }
-
-    /// A name can neither send control sequences to a terminal nor add tokens to a subject.
-    #[test]
-    fn hostile_names_are_escaped() {
-        assert_eq!(printable("\u{1b}[31mred\n"), "\\u{1b}[31mred\\u{a}");
-        assert_eq!(printable("a\u{202e}b\u{85}"), "a\\u{202e}b\\u{85}");
-        assert_eq!(subject_token("a.b*c>d e"), "a%2Eb%2Ac%3Ed%20e");
-        assert_eq!(subject_token("n\r\nPUB x"), "n%0D%0APUB%20x");
-        assert_eq!(subject_token("100%"), "100%25");
-        assert_eq!(subject_token(""), "_");
-        assert_eq!(subject_token("größe\u{a0}1"), "größe%C2%A01");
     }
 }

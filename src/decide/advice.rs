@@ -17,7 +17,7 @@ mod store;
 mod supercluster;
 mod unsafe_version;
 
-use crate::base::name::printable;
+use crate::base::text::printable;
 use crate::message::Advice;
 
 pub(crate) use caution::Caution;

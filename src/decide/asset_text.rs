@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::base::name::{PeerId, elided, join_some, printable, thousands};
+use crate::base::name::{PeerId, elided};
+use crate::base::number::thousands;
+use crate::base::text::{join_some, printable};
 use crate::observe::replication::{AssetCondition, Difference, ReplicaState};
 
 pub(crate) fn counted(count: u64, noun: &str) -> String {

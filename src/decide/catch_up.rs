@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::asset_text::{counted, some_names};
-use crate::base::name::printable;
 use crate::base::stamp::{between, human_duration, millis};
+use crate::base::text::printable;
 use crate::message::{CatchUp, CatchUpState};
 use crate::observe::inventory::{Inventory, MessageLoss, Placement};
 use crate::observe::view::PeerView;

@@ -10,9 +10,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::code;
-use crate::base::name::{Name, PeerId, join_some};
+use crate::base::name::{Name, PeerId};
 use crate::base::rules::LEADERLESS_MIN;
 use crate::base::stamp::human_duration;
+use crate::base::text::join_some;
 use crate::decide::check::{Finding, Witness};
 use crate::message::{CauseKind, Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, GroupView, HealthReport, HealthRequest, PeerView, label};

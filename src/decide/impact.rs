@@ -22,9 +22,10 @@ pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use published::{PublishedImpacts, carries_impact};
 
 use crate::base::code;
-use crate::base::name::{Name, PeerId, shortened};
+use crate::base::name::{Name, PeerId};
 use crate::base::rules::SILENT_EPOCHS_MIN;
 use crate::base::stamp::{Stamp, between, millis};
+use crate::base::text::shortened;
 use crate::decide::alert::{Alert, AlertTable, Identity, ReplicaProgress};
 use crate::decide::check::{self, Finding, ProbableCause, Site, Verdict};
 pub(crate) use crate::message::Availability;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::check::{Finding, Subject, Verdict};
-use crate::base::name::join_some;
 use crate::base::rules::HEARD_LATELY;
+use crate::base::text::join_some;
 use crate::observe::view::{Answer, ClusterView, RemarkKind, RemarkScope};
 use crate::observe::wire::Row;
 

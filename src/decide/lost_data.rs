@@ -6,7 +6,8 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::base::name::{printable, thousands};
+use crate::base::number::thousands;
+use crate::base::text::printable;
 use crate::observe::inventory::{Doubt, Inventories, Inventory, LostStream};
 use crate::observe::view::{ClusterView, GroupView, RemarkKind, RemarkScope};
 

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::advice::Caution;
 use super::check::{self, Finding};
 use crate::base::code;
-use crate::base::name::{PeerId, printable};
+use crate::base::name::PeerId;
+use crate::base::text::printable;
 use crate::message::{Advice, Cause, CauseKind, Severity, State};
 use crate::observe::view::{Answer, GroupView};
 

@@ -50,7 +50,8 @@ use outsiders::StandaloneServers;
 pub(crate) use outsiders::{DeletionCause, DoomedServer};
 pub(crate) use restart_loss::{RestartLoss, Upgrade};
 
-use crate::base::name::{Name, PeerId, join_some, printable};
+use crate::base::name::{Name, PeerId};
+use crate::base::text::{join_some, printable};
 use crate::observe::view::{ClusterView, GroupView, Part, PeerView};
 
 /// The smallest replica count at which an asset keeps its quorum when one replica stops.

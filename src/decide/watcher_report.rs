@@ -12,8 +12,9 @@ use super::check::Site;
 use super::impact::{AssetReport, AssetReports};
 use super::open_alert::OpenAlert;
 use crate::base::code;
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
 use crate::base::stamp::Stamp;
+use crate::base::text::join_some;
 use crate::observe::view::{ClusterView, GroupView};
 pub(crate) use group_names::GroupNames;
 

@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::base::failure::Why;
-use crate::base::name::{Name, ShortNames, join_some, printable};
+use crate::base::name::{Name, ShortNames};
+use crate::base::text::{join_some, printable};
 use crate::decide::asset_text::{counted, describe_asset_counts};
 use crate::decide::impact::InventoryOptions;
 use crate::decide::stop_gate::{

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use super::{Item, Outcome};
-use crate::base::name::{join_some, printable};
+use crate::base::text::{join_some, printable};
 
 /// The request for the subscriptions of all accounts.
 pub(crate) const PING_SUBSZ: &str = "$SYS.REQ.SERVER.PING.SUBSZ";

@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::{Connection, Grant, Item, Outcome};
-use crate::base::name::{join_some, printable};
 use crate::base::stamp::{human_duration, parse_wall_ns};
+use crate::base::text::{join_some, printable};
 use crate::decide::advice::note_without_a_group;
 use crate::decide::check;
 use crate::message::PREFIX;

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use super::rights::{Right, SHIPPED_INBOX};
 use super::user_info::{USER_INFO, UserInfo, covers};
 use super::{Connection, Operation};
-use crate::base::name::printable;
+use crate::base::text::printable;
 use crate::decide::advice::{shell_quoted, single_quoted};
 use crate::present::text::style::wrapped;
 

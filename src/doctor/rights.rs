@@ -2,7 +2,7 @@
 
 use super::user_info::{USER_INFO, UserInfo};
 use super::{Connection, Grant, Item, Operation, Outcome};
-use crate::base::name::printable;
+use crate::base::text::printable;
 use Importance::{Optional, Useful, Vital};
 
 /// The inbox prefix that the users in our example configurations may subscribe to.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use super::{Item, Outcome};
-use crate::base::name::{join_some, printable};
+use crate::base::text::{join_some, printable};
 use crate::message::Heartbeat;
 use crate::watcher::election::{MESSAGE_VERSION, PeerMessage, Role};
 

@@ -13,14 +13,15 @@ use serde::{Deserialize, Serialize};
 
 use super::delivery_log::Delivered;
 use super::document::Document;
-use super::webhook::{Delivery, LANES_MAX};
+use super::webhook::{Delivery, QUEUES_MAX};
 use crate::base::stamp::Stamp;
 
-/// An incident's most recent post that the receiver accepted. `is_end` is true for a resolution.
+/// An incident's most recent post that the receiver accepted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct AcceptedPost {
-    pub(super) is_end: bool,
+    #[serde(rename = "is_end")]
+    pub(super) is_resolution: bool,
     pub(super) summary: String,
     /// When the receiver accepted the post, in nanoseconds since 1970.
     at_ns: i64,
@@ -54,7 +55,7 @@ pub(super) struct AcceptedPosts(BTreeMap<String, AcceptedPost>);
 impl AcceptedPosts {
     /// Creates placeholder entries for open incidents, for older state files that store only their IDs.
     pub(super) fn of_open<'a>(incidents: impl Iterator<Item = &'a String>) -> Self {
-        Self(incidents.take(LANES_MAX).map(|id| (id.clone(), AcceptedPost::default())).collect())
+        Self(incidents.take(QUEUES_MAX).map(|id| (id.clone(), AcceptedPost::default())).collect())
     }
 
     pub(super) fn get(&self, incident: &str) -> Option<&AcceptedPost> {
@@ -68,31 +69,32 @@ impl AcceptedPosts {
     /// Returns a log entry if this accepted post opened or resolved a critical alert. Call this before
     /// [`Self::record`], which overwrites the previous post.
     pub(super) fn delivered(&self, delivery: &Delivery) -> Option<Delivered> {
-        let open = self.0.get(&delivery.lane).filter(|last| !last.is_end);
+        let open = self.0.get(&delivery.queue_key).filter(|last| !last.is_resolution);
         let was_critical = open.is_some_and(|open| open.was_critical);
-        let is_change = if delivery.is_end {
+        let is_change = if delivery.is_resolution {
             was_critical || (open.is_some() && !delivery.is_warning)
         } else {
             !was_critical && !delivery.is_warning
         };
-        is_change.then(|| Delivered { is_resolution: delivery.is_end, summary: delivery.summary.clone() })
+        is_change
+            .then(|| Delivered { is_resolution: delivery.is_resolution, summary: delivery.summary.clone() })
     }
 
     /// Records a post that the receiver accepted. If its incident had already resolved or fired again when it
     /// was sent, use [`Self::record_already_over`] instead.
     pub(super) fn record(&mut self, delivery: &Delivery, now: Stamp) {
-        let last = self.0.remove(&delivery.lane);
+        let last = self.0.remove(&delivery.queue_key);
         let earlier_seq = match &last {
-            Some(last) if delivery.is_end => last.earlier_seq.max(last.seq),
+            Some(last) if delivery.is_resolution => last.earlier_seq.max(last.seq),
             Some(last) if delivery.is_warning => last.earlier_seq,
             Some(_) | None => 0,
         };
-        let before = last.filter(|before| !before.is_end && !delivery.is_end);
+        let before = last.filter(|before| !before.is_resolution && !delivery.is_resolution);
         let first =
             || AcceptedPost { writer: delivery.writer.clone(), is_complete: true, ..Default::default() };
         let before = before.unwrap_or_else(first);
         let post = AcceptedPost {
-            is_end: delivery.is_end,
+            is_resolution: delivery.is_resolution,
             summary: delivery.summary.clone(),
             at_ns: now.wall_ns(),
             has_own_key: before.has_own_key || delivery.has_own_key,
@@ -103,24 +105,24 @@ impl AcceptedPosts {
             was_critical: before.was_critical || delivery.is_critical_alert(),
             document: Some(delivery.document.clone()),
         };
-        if post.is_end && !post.has_own_key {
+        if post.is_resolution && !post.has_own_key {
             return;
         }
-        if self.0.len() >= LANES_MAX {
-            let least = self.0.iter().min_by_key(|(_, post)| (!post.is_end, post.at_ns));
+        if self.0.len() >= QUEUES_MAX {
+            let least = self.0.iter().min_by_key(|(_, post)| (!post.is_resolution, post.at_ns));
             if let Some(least) = least.map(|(incident, _)| incident.clone()) {
                 self.0.remove(&least);
             }
         }
-        self.0.insert(delivery.lane.clone(), post);
+        self.0.insert(delivery.queue_key.clone(), post);
     }
 
     /// Records an accepted post whose incident had already resolved or fired again. Such a resolution closes
     /// no page, but the webhook has now seen its idempotency key. Its `seq` is remembered, because a watcher
     /// that reverts to an older state will use the same key for the real resolution.
     pub(super) fn record_already_over(&mut self, delivery: &Delivery) {
-        if delivery.is_end {
-            let last = self.0.entry(delivery.lane.clone()).or_default();
+        if delivery.is_resolution {
+            let last = self.0.entry(delivery.queue_key.clone()).or_default();
             last.seq = last.seq.max(delivery.seq);
         }
     }
@@ -129,7 +131,7 @@ impl AcceptedPosts {
     /// a duplicate. For example, another forwarder delivered the same resolution first, and our delayed alert
     /// then reopened the page.
     pub(super) fn needs_own_key(&self, delivery: &Delivery) -> bool {
-        let Some(last) = self.0.get(&delivery.lane) else { return false };
+        let Some(last) = self.0.get(&delivery.queue_key) else { return false };
         let came_later = last.at_ns > delivery.written_ns;
         // If we missed events, we don't know which event IDs the receiver has seen, and a different watcher
         // process may use one of them again.
@@ -141,7 +143,7 @@ impl AcceptedPosts {
         // already used.
         let pages_with_used_id = !delivery.is_warning && (1..=last.earlier_seq).contains(&delivery.seq);
         !delivery.has_own_key
-            && match (last.is_end, delivery.is_end) {
+            && match (last.is_resolution, delivery.is_resolution) {
                 (false, true) => came_later || may_be_used,
                 (true, false) => came_later || pages_with_used_id,
                 (false, false) => pages_with_used_id,

@@ -69,7 +69,7 @@ pub(super) fn is_redundant_in_chat(delivery: &Delivery, is_over: bool, accepted:
     if is_over && delivery.is_warning && (is_stop || event.state == Some(State::Suspected)) {
         return true;
     }
-    let last = accepted.get(&delivery.lane).and_then(|last| last.document.as_ref());
+    let last = accepted.get(&delivery.queue_key).and_then(|last| last.document.as_ref());
     event.reason == Some(Reason::Diagnosed)
         && last
             .is_some_and(|last| Message::new(&delivery.document, false).repeats(&Message::new(last, false)))

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::silence_cause::SilenceCause;
 use super::systems::state::Blindness;
-use super::systems::{SystemId, Systems};
+use super::systems::{SystemKey, Systems};
 use crate::base::stamp::Stamp;
 use crate::message::{BLIND_MAX, Heartbeat};
 
@@ -48,9 +48,9 @@ pub(super) fn handle_if_blind(heartbeat: &Heartbeat, systems: &mut Systems, now:
 /// Returns the systems that this heartbeat's watcher may be monitoring, among those known to have a meta
 /// group. A watcher that has lost its state file sends no system ID until it reaches the servers, so it
 /// may belong to any system.
-fn systems_watched_by(heartbeat: &Heartbeat, systems: &Systems) -> Vec<SystemId> {
+fn systems_watched_by(heartbeat: &Heartbeat, systems: &Systems) -> Vec<SystemKey> {
     let is_new = !systems.incidents.follows(&heartbeat.system);
-    let is_other_id = |id: &SystemId| {
+    let is_other_id = |id: &SystemKey| {
         let may_be_same =
             heartbeat.system.is_none() || id.as_ref().is_some_and(|id| heartbeat.system_aliases.contains(id));
         is_new && may_be_same && (systems.incidents.follows(id) || systems.is_silent(id))

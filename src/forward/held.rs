@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::identity::AlertIdentity;
 use super::notification::{Batch, Notification};
-use super::webhook::{LANE_MAX, LANES_MAX};
+use super::webhook::{QUEUE_LENGTH_MAX, QUEUES_MAX};
 use crate::base::stamp::Stamp;
 use crate::message::State;
 
@@ -98,14 +98,14 @@ impl HeldNotifications {
         // Updates to an open page aren't held, except right after startup. At that point the page comes from
         // our state file, and another forwarder may have resolved it.
         let has_paged = is_page && uptime >= LATE_WAIT && !notification.is_already_over;
-        let begins = may_be_outdated && !is_resolution && !has_paged && self.0.len() < LANES_MAX;
+        let begins = may_be_outdated && !is_resolution && !has_paged && self.0.len() < QUEUES_MAX;
         if !begins && !self.0.contains_key(&incident) {
             return Some(notification.into());
         }
         let empty = HeldIncident { until: now.plus(LATE_WAIT), notifications: Vec::new() };
         let held = self.0.entry(incident.clone()).or_insert(empty);
         held.notifications.push(notification);
-        if is_resolution || held.notifications.len() >= LANE_MAX {
+        if is_resolution || held.notifications.len() >= QUEUE_LENGTH_MAX {
             self.release(&incident, uptime, now)
         } else {
             None

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::message::QUIET;
 use crate::base::code;
-use crate::base::name::{printable, shortened};
+use crate::base::text::{printable, shortened};
 use crate::message::{ActiveAlert, Heartbeat, Severity};
 
 /// The maximum size of a label value, in bytes. It is limited because Alertmanager keeps all labels in

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::document::{Content, Document, EventFields, Impact, IncidentChange, OwnAlert, QuorumResolution};
 use crate::base::code;
-use crate::base::name::{printable, shortened};
+use crate::base::text::{printable, shortened};
 use crate::decide::advice::for_all_down;
 use crate::decide::asset_text::describe_asset_counts;
 use crate::message::{Advice, AssetImpact, Severity, State};

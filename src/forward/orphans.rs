@@ -13,7 +13,7 @@
 use super::alerts::Alerts;
 use super::notification::Notification;
 use super::resolutions::Coverage;
-use super::systems::{SystemId, Systems};
+use super::systems::{SystemKey, Systems};
 use crate::base::stamp::Stamp;
 use crate::message::incidents::SYSTEMS_MAX;
 use crate::message::{Event, EventGroup, Heartbeat, Severity, State};
@@ -29,7 +29,7 @@ pub(super) fn take_resolutions(
     now: Stamp,
 ) -> Vec<Notification> {
     let aliases = heartbeat.system_aliases.iter().take(SYSTEMS_MAX).cloned().map(Some);
-    let ids: Vec<SystemId> = [heartbeat.system.clone()].into_iter().chain(aliases).collect();
+    let ids: Vec<SystemKey> = [heartbeat.system.clone()].into_iter().chain(aliases).collect();
     let mut orphans = std::mem::take(&mut systems.entry(&heartbeat.system).orphans);
     for (_, former) in systems.iter_mut().filter(|(id, it)| it.orphans.had_outage && ids.contains(id)) {
         orphans.record_outage(None);
@@ -91,7 +91,7 @@ pub(super) fn record_earlier_page(record: &IncidentRecord, systems: &mut Systems
 }
 
 /// Whether the heartbeat shows a group as healthy (`calm`), or at least with all its peers online.
-fn is_healthy(group: &EventGroup, heartbeat: &Heartbeat, ids: &[SystemId], alerts: &Alerts) -> bool {
+fn is_healthy(group: &EventGroup, heartbeat: &Heartbeat, ids: &[SystemKey], alerts: &Alerts) -> bool {
     // If the heartbeat omits a page that is open here, it may predate the event that opened the page, so
     // it doesn't prove that the group is healthy.
     let is_listed = |incident: &String| heartbeat.active.iter().any(|it| it.incident == *incident);

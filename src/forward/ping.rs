@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use super::Forward;
-use super::dispatcher::Dispatcher;
 use super::receiver::alertmanagers;
+use super::router::NotificationRouter;
 use super::systems::Systems;
 use crate::base::log::Line;
 use crate::base::stamp::Stamp;
@@ -52,13 +52,13 @@ impl PingSchedule {
         if !now.has_reached(self.due_at) {
             return (false, None);
         }
-        if forward.deaf {
+        if forward.are_heartbeats_denied {
             let text = "pausing pings: this user has no permission to subscribe to heartbeats, so \
              nobody would be paged if all servers or watchers failed";
             let line = Line::error(text.to_owned()).hint("allow the subscription, and restart the forwarder");
             return self.withhold(Withheld::HeartbeatsDenied, line);
         }
-        match longest_wait(&forward.dispatcher, &forward.systems, now) {
+        match longest_wait(&forward.router, &forward.systems, now) {
             Some((since, receiver)) if now.since(since) >= WAIT_MAX => {
                 let text =
                     format!("pausing pings: {receiver} has not accepted a critical alert for 1 minute");
@@ -113,8 +113,12 @@ pub(crate) fn outcome(status: u16, body: &[u8]) -> Result<(), String> {
 
 /// Finds the oldest undelivered critical notification. Returns the time at which it started waiting, and
 /// the name of its receiver.
-fn longest_wait<'a>(dispatcher: &'a Dispatcher, systems: &Systems, now: Stamp) -> Option<(Stamp, &'a str)> {
-    let Dispatcher { receivers, alerts, .. } = dispatcher;
+fn longest_wait<'a>(
+    router: &'a NotificationRouter,
+    systems: &Systems,
+    now: Stamp,
+) -> Option<(Stamp, &'a str)> {
+    let NotificationRouter { receivers, alerts, .. } = router;
     let mut waits = Vec::new();
     for receiver in receivers {
         let since = receiver.backlog.queue().and_then(|queue| queue.critical_waiting_since(systems, now));

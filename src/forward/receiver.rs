@@ -2,18 +2,18 @@
 
 use super::accepted::AcceptedPosts;
 use super::alertmanager::{AlertmanagerAlerts, PostedStates};
-use super::answer::{Answer, Meaning};
 use super::audience::{ReceiverAudience, Relevance, is_redundant_in_chat};
 use super::identity::AlertIdentity;
 use super::notification::Notification;
 use super::pacing::Priority;
+use super::response::{HttpResponse, Meaning};
 use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
 use super::webhook::{Delivery, RejectionOutcome, WebhookQueue};
 use super::{Post, ReceiverKind};
 use crate::base::log::Line;
-use crate::base::name::printable;
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 use crate::message::State;
 use crate::present::runbook::RunbookUrl;
 
@@ -131,15 +131,19 @@ impl Receiver {
 
     /// Returns the incidents that are open at the receiver and have no resolution queued.
     pub(super) fn open_incidents(&self) -> Vec<String> {
-        self.accepted.incidents().filter(|lane| self.open_summary(lane).is_some()).cloned().collect()
+        self.accepted
+            .incidents()
+            .filter(|queue_key| self.open_summary(queue_key).is_some())
+            .cloned()
+            .collect()
     }
 
     /// Returns the summary that the receiver will show for an incident once the queue has drained; `None` if
     /// the incident won't be open then.
-    fn open_summary(&self, lane: &str) -> Option<&str> {
-        let waiting = self.backlog.queue()?.last(lane).map(|last| (last.is_end, &last.summary));
+    fn open_summary(&self, queue_key: &str) -> Option<&str> {
+        let waiting = self.backlog.queue()?.last(queue_key).map(|last| (last.is_resolution, &last.summary));
         let (is_resolution, summary) =
-            waiting.or_else(|| self.accepted.get(lane).map(|it| (it.is_end, &it.summary)))?;
+            waiting.or_else(|| self.accepted.get(queue_key).map(|it| (it.is_resolution, &it.summary)))?;
         (!is_resolution).then_some(summary)
     }
 
@@ -167,10 +171,10 @@ impl Receiver {
     }
 
     pub(super) fn enqueue(&mut self, notification: &Notification, now: Stamp) {
-        let lane = self.queue_key(notification);
-        let has_page = match self.backlog.queue().and_then(|queue| queue.last(&lane)) {
-            Some(waiting) => !waiting.is_end && waiting.priority == Priority::FollowUp,
-            None => self.open_summary(&lane).is_some(),
+        let queue_key = self.queue_key(notification);
+        let has_page = match self.backlog.queue().and_then(|queue| queue.last(&queue_key)) {
+            Some(waiting) => !waiting.is_resolution && waiting.priority == Priority::FollowUp,
+            None => self.open_summary(&queue_key).is_some(),
         };
         let is_paced =
             self.audience == ReceiverAudience::Pager && (has_page || notification.state == State::Resolved);
@@ -178,16 +182,16 @@ impl Receiver {
     }
 
     fn enqueue_as(&mut self, priority: Priority, notification: &Notification, now: Stamp) {
-        let (lane, wants_only_pages) = (self.queue_key(notification), self.wants_only_pages());
+        let (queue_key, wants_only_pages) = (self.queue_key(notification), self.wants_only_pages());
         let is_resolution = notification.state == State::Resolved;
         let keeps_pages = wants_only_pages || self.audience == ReceiverAudience::Program;
         let ReceiverBacklog::Events(queue) = &mut self.backlog else { return };
         let delivery = Delivery {
             id: notification.id.clone(),
-            is_end: is_resolution,
+            is_resolution,
             ends_page_about: (is_resolution && keeps_pages).then(|| AlertSubject::of(&notification.identity)),
             is_warning: !notification.identity.is_critical(),
-            document: notification.document_with_incident(&lane),
+            document: notification.document_with_incident(&queue_key),
             summary: notification.summary().to_owned(),
             seq: notification.seq,
             written_ns: notification.written_ns,
@@ -195,13 +199,13 @@ impl Receiver {
             writer: notification.writer.clone(),
             has_gap: notification.has_gap,
             priority,
-            lane,
+            queue_key,
         };
         // Replace the incident's queued events in two cases. PagerDuty only needs the latest event. And at
         // any receiver that gets only pages, a queued resolution would close the page of an alert that has
         // fired again.
         let supersedes_resolution =
-            !is_resolution && queue.last(&delivery.lane).is_some_and(|last| last.is_end);
+            !is_resolution && queue.last(&delivery.queue_key).is_some_and(|last| last.is_resolution);
         if self.audience == ReceiverAudience::Pager || (wants_only_pages && supersedes_resolution) {
             queue.replace(delivery, now);
         } else {
@@ -288,7 +292,7 @@ impl Receiver {
     }
 
     /// Handles the response to the in-flight post, and schedules a retry if it failed.
-    pub(super) fn handle_response(&mut self, answer: &Answer, now: Stamp) -> Vec<Line> {
+    pub(super) fn handle_response(&mut self, answer: &HttpResponse, now: Stamp) -> Vec<Line> {
         self.in_flight = false;
         let meaning = answer.meaning();
         let mut delivered = None;
@@ -339,7 +343,7 @@ impl Receiver {
         lines
     }
 
-    fn rejected_alert_line(&self, identity: &AlertIdentity, answer: &Answer) -> Line {
+    fn rejected_alert_line(&self, identity: &AlertIdentity, answer: &HttpResponse) -> Line {
         let [check, peer] =
             [identity.check.as_deref(), identity.peer.as_deref()].map(Option::unwrap_or_default);
         let about = format!("{check} {peer}");
@@ -349,7 +353,7 @@ impl Receiver {
     }
 
     /// Returns a log line when an event is first rejected, and when it is skipped in favour of a newer event.
-    fn rejected_event_line(&self, rejection: &RejectionOutcome, answer: &Answer) -> Option<Line> {
+    fn rejected_event_line(&self, rejection: &RejectionOutcome, answer: &HttpResponse) -> Option<Line> {
         let RejectionOutcome { id, again, replaced } = rejection;
         let (why, hint) = answer.in_words();
         let (name, id) = (&self.name, printable(id));
@@ -363,7 +367,7 @@ impl Receiver {
 
     /// Returns log lines when the receiver starts failing, fails for a new reason or recovers, and when
     /// events were dropped.
-    fn log_changes(&mut self, answer: &Answer, meaning: Meaning) -> Vec<Line> {
+    fn log_changes(&mut self, answer: &HttpResponse, meaning: Meaning) -> Vec<Line> {
         let name = &self.name;
         let mut lines = Vec::new();
         match meaning {

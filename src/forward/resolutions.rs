@@ -17,7 +17,7 @@ use super::held::{HeldNotifications, LATE_WAIT};
 use super::notification::{Batch, Notification};
 use super::systems::Systems;
 use super::systems::evidence::{AlertSubject, VERDICT_WAIT, has_peer_without_verdict};
-use super::webhook::LANE_MAX;
+use super::webhook::QUEUE_LENGTH_MAX;
 use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::message::{EventGroup, Heartbeat, Severity, State, Status};
@@ -57,7 +57,7 @@ impl DeferredResolutions {
         let pages_again = *state == State::Firing && identity.is_page();
         if !pages_again && let Some(DeferredResolution { later, .. }) = self.0.get_mut(incident) {
             later.extend(batch.earlier.into_iter().chain([batch.last]));
-            later.drain(..later.len().saturating_sub(LANE_MAX));
+            later.drain(..later.len().saturating_sub(QUEUE_LENGTH_MAX));
             return None;
         }
         // Defer a critical alert's resolution even if we never paged for it, because another forwarder may

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::accepted::AcceptedPosts;
 use super::alerts::{Alerts, SavedAlertmanagerAlert};
 use super::audience::ReceiverAudience;
-use super::dispatcher::Dispatcher;
 use super::receiver::{Receiver, ReceiverBacklog};
+use super::router::NotificationRouter;
 use super::silence_cause::{ConnectionStatus, SilenceCause};
 use super::systems::Systems;
 use super::systems::evidence::LastHeartbeat;
@@ -90,8 +90,8 @@ impl SavedForward {
         runs.map(|run| [run, &webhooks].concat()).chain([webhooks.clone()]).collect()
     }
 
-    pub(super) fn of(dispatcher: &Dispatcher, systems: &Systems, held_until: Option<Stamp>) -> Self {
-        let Dispatcher { alerts, receivers, .. } = dispatcher;
+    pub(super) fn of(router: &NotificationRouter, systems: &Systems, held_until: Option<Stamp>) -> Self {
+        let NotificationRouter { alerts, receivers, .. } = router;
         let webhooks = || receivers.iter().filter_map(|it| Some((it, it.backlog.queue()?)));
         let waiting = webhooks().map(|(receiver, queue)| (receiver.name.clone(), queue.saved())).collect();
         let fingerprints = webhooks().map(|(receiver, _)| receiver.fingerprint.clone()).collect();
@@ -116,11 +116,11 @@ impl SavedForward {
 
     pub(super) fn restore(
         mut self,
-        dispatcher: &mut Dispatcher,
+        router: &mut NotificationRouter,
         systems: &mut Systems,
         now: Stamp,
     ) -> Vec<Line> {
-        let Dispatcher { alerts, receivers, .. } = dispatcher;
+        let NotificationRouter { alerts, receivers, .. } = router;
         alerts.restore(std::mem::take(&mut self.alerts), now);
         match &self.accepted {
             Some(accepted) => self.restore_accepted(accepted, receivers),
@@ -242,8 +242,9 @@ fn restore_waiting(
 /// Merges queues, taking each incident's events from the queue that has the most of them.
 fn union(queues: &[Vec<Delivery>]) -> Vec<Delivery> {
     let mut by_incident: Vec<&[Delivery]> =
-        queues.iter().flat_map(|queue| queue.chunk_by(|one, next| one.lane == next.lane)).collect();
+        queues.iter().flat_map(|queue| queue.chunk_by(|one, next| one.queue_key == next.queue_key)).collect();
     by_incident.sort_by_key(|events| events.len());
-    let longest: BTreeMap<_, _> = by_incident.into_iter().map(|events| (&events[0].lane, events)).collect();
+    let longest: BTreeMap<_, _> =
+        by_incident.into_iter().map(|events| (&events[0].queue_key, events)).collect();
     longest.into_values().flatten().cloned().collect()
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::ALERTS_MAX;
 use super::notification::{HeartbeatGap, system_name};
-use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::base::system_id::looks_generated;
+use crate::base::text::printable;
 use crate::message::Heartbeat;
 use crate::message::incidents::Incidents;
 use state::{Silence, SystemState};
@@ -20,7 +20,7 @@ use state::{Silence, SystemState};
 const GONE_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
 /// The ID of a system; `None` for watchers that don't send one.
-pub(super) type SystemId = Option<String>;
+pub(super) type SystemKey = Option<String>;
 
 /// What the forwarder has learned from the watchers' messages.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub(super) struct Systems {
     pub(super) started: Stamp,
     /// The incidents that the watchers have reported, whether or not they were forwarded yet.
     pub(super) incidents: Incidents,
-    states: BTreeMap<SystemId, SystemState>,
+    states: BTreeMap<SystemKey, SystemState>,
 }
 
 impl Systems {
@@ -41,17 +41,17 @@ impl Systems {
         now.since(self.started)
     }
 
-    pub(super) fn get(&self, id: &SystemId) -> Option<&SystemState> {
+    pub(super) fn get(&self, id: &SystemKey) -> Option<&SystemState> {
         self.states.get(id)
     }
 
-    pub(super) fn get_mut(&mut self, id: &SystemId) -> Option<&mut SystemState> {
+    pub(super) fn get_mut(&mut self, id: &SystemKey) -> Option<&mut SystemState> {
         self.states.get_mut(id)
     }
 
     /// Returns the state of a system, inserting it if it is new. If the table is full, an inactive system is
     /// evicted first: one that isn't expected to send heartbeats and has no open `MetawatchQuiet` alert.
-    pub(super) fn entry(&mut self, id: &SystemId) -> &mut SystemState {
+    pub(super) fn entry(&mut self, id: &SystemKey) -> &mut SystemState {
         if self.states.len() >= ALERTS_MAX && !self.states.contains_key(id) {
             let least = self
                 .iter()
@@ -63,16 +63,16 @@ impl Systems {
         self.states.entry(id.clone()).or_default()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&SystemId, &SystemState)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&SystemKey, &SystemState)> {
         self.states.iter()
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&SystemId, &mut SystemState)> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&SystemKey, &mut SystemState)> {
         self.states.iter_mut()
     }
 
     /// Returns the system IDs for which `value` returns `Some`, each with that value.
-    pub(super) fn list<T>(&self, value: impl Fn(&SystemState) -> Option<T>) -> Vec<(SystemId, T)> {
+    pub(super) fn list<T>(&self, value: impl Fn(&SystemState) -> Option<T>) -> Vec<(SystemKey, T)> {
         self.iter().filter_map(|(id, system)| value(system).map(|value| (id.clone(), value))).collect()
     }
 
@@ -80,7 +80,7 @@ impl Systems {
         self.states.values().filter_map(|system| system.silence.as_ref())
     }
 
-    pub(super) fn is_silent(&self, id: &SystemId) -> bool {
+    pub(super) fn is_silent(&self, id: &SystemKey) -> bool {
         self.get(id).is_some_and(|system| system.silence.is_some())
     }
 
@@ -99,12 +99,12 @@ impl Systems {
     }
 
     /// Returns a system's display name, which is its ID until a heartbeat has shown a meta group.
-    pub(super) fn name_of(&self, id: &SystemId) -> String {
+    pub(super) fn name_of(&self, id: &SystemKey) -> String {
         let name = self.get(id).and_then(|system| system.name.clone());
         name.unwrap_or_else(|| printable(id.as_deref().unwrap_or_default()).into_owned())
     }
 
-    pub(super) fn heartbeat_gap(&self, system: SystemId, now: Stamp) -> HeartbeatGap {
+    pub(super) fn heartbeat_gap(&self, system: SystemKey, now: Stamp) -> HeartbeatGap {
         let after_ms =
             self.get(&system).and_then(|it| it.last_heartbeat_ms).unwrap_or(now.wall_ns() / 1_000_000);
         let removed = self.get(&system).map(|it| it.removed.clone()).unwrap_or_default();
@@ -112,13 +112,13 @@ impl Systems {
     }
 
     /// Stops waiting for heartbeats that will never arrive, because the system was renamed or has expired, or
-    /// the subscription is denied (`is_deaf`). A resolution normally waits for a heartbeat to confirm it, and would
+    /// the subscription is denied. A resolution normally waits for a heartbeat to confirm it, and would
     /// otherwise never be sent.
-    pub(super) fn forget_evidence(&mut self, is_deaf: bool, keep: Duration, now: Stamp) {
+    pub(super) fn forget_evidence(&mut self, are_heartbeats_denied: bool, keep: Duration, now: Stamp) {
         for (id, system) in &mut self.states {
             let is_awaited = match system.silence {
                 Some(silence) => now.since(silence.since) < keep,
-                None => !is_deaf && self.incidents.follows(id),
+                None => !are_heartbeats_denied && self.incidents.follows(id),
             };
             if !is_awaited {
                 system.evidence = None;
@@ -128,7 +128,7 @@ impl Systems {
 
     /// Returns the systems that have been unmonitored for `keep`, which means that there are no heartbeats, or
     /// that the watcher sees no peers.
-    pub(super) fn take_expired(&mut self, keep: Duration, now: Stamp) -> Vec<SystemId> {
+    pub(super) fn take_expired(&mut self, keep: Duration, now: Stamp) -> Vec<SystemKey> {
         let (mut expired, uptime) = (Vec::new(), self.uptime(now));
         for (id, system) in &mut self.states {
             let is_still_unmonitored = uptime >= keep && std::mem::take(&mut system.is_unmonitored);
@@ -142,7 +142,7 @@ impl Systems {
 
     /// Returns the silent systems that were renamed or removed, each with the time of its last heartbeat.
     /// `live` has just sent a heartbeat.
-    pub(super) fn gone(&self, live: &SystemId, keep: Duration, now: Stamp) -> Vec<(SystemId, Stamp)> {
+    pub(super) fn gone(&self, live: &SystemKey, keep: Duration, now: Stamp) -> Vec<(SystemKey, Stamp)> {
         let Some(live) = self.get(live) else { return Vec::new() };
         let gone = self.iter().filter(|(id, system)| is_gone(id, system, live, keep, now));
         gone.filter_map(|(id, system)| Some((id.clone(), system.silence?.since))).collect()
@@ -160,7 +160,7 @@ impl Systems {
 /// Whether a silent system was renamed or removed. An unnamed system gets a new ID when all its servers and
 /// state files are replaced. We detect this when heartbeats with the old ID stop, and heartbeats with a new
 /// ID and the same cluster names then begin.
-fn is_gone(id: &SystemId, silent: &SystemState, live: &SystemState, keep: Duration, now: Stamp) -> bool {
+fn is_gone(id: &SystemKey, silent: &SystemState, live: &SystemState, keep: Duration, now: Stamp) -> bool {
     let Some(silence) = silent.silence else { return false };
     let is_replaced = id.as_deref().is_some_and(looks_generated)
         && silent.name == live.name

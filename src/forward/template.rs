@@ -13,8 +13,8 @@ use super::document::Document;
 use super::message::Message;
 use super::notification::{HeartbeatGap, Notification};
 use crate::base::code;
-use crate::base::name::printable;
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 use crate::present::runbook::RunbookUrl;
 
 /// The largest template, in bytes. It also limits the length of an expression, which MiniJinja doesn't.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::answer::Answer;
 use super::document::Document;
 use super::message::Message;
-use super::webhook::LANE_MAX;
+use super::response::HttpResponse;
+use super::webhook::QUEUE_LENGTH_MAX;
 use super::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind};
 use crate::base::log::Line;
 use crate::base::stamp::Stamp;
@@ -31,7 +31,7 @@ mod silence;
 
 const FIRING: &str =
     include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/events/v1/meta_001-firing-observed.json"));
-const OK: Answer = Answer::Status { code: 200, retry_after: None };
+const OK: HttpResponse = HttpResponse::Status { code: 200, retry_after: None };
 const MINUTE: u64 = 60;
 
 impl Message {
@@ -41,12 +41,12 @@ impl Message {
     }
 }
 
-fn status(code: u16) -> Answer {
-    Answer::Status { code, retry_after: None }
+fn status(code: u16) -> HttpResponse {
+    HttpResponse::Status { code, retry_after: None }
 }
 
-fn down() -> Answer {
-    Answer::None("cannot connect (connection refused)".to_owned())
+fn down() -> HttpResponse {
+    HttpResponse::None("cannot connect (connection refused)".to_owned())
 }
 
 fn at(seconds: u64) -> Stamp {
@@ -134,7 +134,7 @@ impl Harness {
     }
 
     /// Sends every post that is due now. `answer` supplies the receiver's response.
-    fn post(&mut self, answer: impl Fn(&Post) -> Answer) {
+    fn post(&mut self, answer: impl Fn(&Post) -> HttpResponse) {
         let lines = self.forward.handle_timeout(at(self.now));
         self.record_lines(lines);
         for _ in 0..10_000 {
@@ -148,7 +148,7 @@ impl Harness {
     }
 
     /// Advances second by second to this time, with a heartbeat every two seconds.
-    fn run(&mut self, until: u64, active: &[&Event], answer: impl Fn(&Post) -> Answer) {
+    fn run(&mut self, until: u64, active: &[&Event], answer: impl Fn(&Post) -> HttpResponse) {
         while self.now < until {
             self.now += 1;
             if self.now.is_multiple_of(2) {
@@ -445,7 +445,7 @@ fn retry_after_is_honoured_and_capped() {
     {
         let mut harness = Harness::new(&[ReceiverKind::Webhook]);
         harness.event("a", 1, State::Firing);
-        harness.post(|_| Answer::Status { code, retry_after });
+        harness.post(|_| HttpResponse::Status { code, retry_after });
         let wake = harness.forward.next_wake(at(0)).unwrap();
         let wake = wake.since(at(0)).as_secs().min(next);
         assert_eq!(wake, next.min(15), "{code} {retry_after:?}");
@@ -504,7 +504,7 @@ fn full_queue_keeps_newest_event() {
         harness.event("a", seq, State::Firing);
     }
     harness.event("a", 1_000, State::Resolved);
-    assert!(harness.forward.waiting() <= LANE_MAX, "{}", harness.forward.waiting());
+    assert!(harness.forward.waiting() <= QUEUE_LENGTH_MAX, "{}", harness.forward.waiting());
     harness.forward.handle_response(in_flight.receiver, &OK, at(0));
     harness.post(|_| OK);
     let keys = harness.keys();

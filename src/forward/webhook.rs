@@ -1,7 +1,7 @@
 //! The delivery queue of a webhook: events are delivered at least once, and in order within each incident.
 //!
 //! With a single queue, one event that the receiver keeps rejecting would block every later page, so each
-//! incident has its own queue (a *lane* in public and stored names). If a newer event is waiting behind a
+//! incident has its own queue. If a newer event is waiting behind a
 //! rejected one, the rejected event is retried once and then skipped. A queue that grows too long keeps only
 //! its newest event and its newest page.
 //!
@@ -14,17 +14,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::answer::{REJECTED_WARNING_RETRY, RETRY_MAX};
 use super::document::Document;
 use super::pacing::{Pacer, Priority};
+use super::response::{REJECTED_WARNING_RETRY, RETRY_MAX};
 use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
 use crate::base::stamp::Stamp;
 
-/// The maximum number of events in the queue ("lane") of one incident.
-pub(crate) const LANE_MAX: usize = 16;
+/// The maximum number of events in the queue of one incident.
+pub(crate) const QUEUE_LENGTH_MAX: usize = 16;
 /// The maximum number of incidents with queued events, per receiver.
-pub(crate) const LANES_MAX: usize = 1_000;
+pub(crate) const QUEUES_MAX: usize = 1_000;
 /// The maximum total size of the queued events per receiver, in bytes.
 pub(crate) const BYTES_MAX: usize = 16 << 20;
 /// The retry delay for a rejected event if a newer event is queued behind it.
@@ -36,9 +36,10 @@ pub(super) struct Delivery {
     /// The idempotency key, which is the same for every retry.
     pub(super) id: String,
     /// The key of the incident's queue, which is normally the incident ID.
-    pub(super) lane: String,
-    /// Whether the event is a resolution.
-    pub(super) is_end: bool,
+    #[serde(rename = "lane")]
+    pub(super) queue_key: String,
+    #[serde(rename = "is_end")]
+    pub(super) is_resolution: bool,
     /// Whether the severity is below critical.
     #[serde(default)]
     pub(super) is_warning: bool,
@@ -72,7 +73,7 @@ pub(super) struct Delivery {
 
 impl Delivery {
     pub(super) fn is_critical_alert(&self) -> bool {
-        !self.is_warning && !self.is_end
+        !self.is_warning && !self.is_resolution
     }
 }
 
@@ -169,7 +170,7 @@ impl WebhookQueue {
     pub(super) fn push(&mut self, delivery: Delivery, now: Stamp) {
         self.number += 1;
         self.bytes += delivery.document.json.len();
-        let name = delivery.lane.clone();
+        let name = delivery.queue_key.clone();
         let queue = self.queues.entry(name.clone()).or_default();
         if queue.waiting.is_empty() {
             queue.order = self.number;
@@ -181,10 +182,10 @@ impl WebhookQueue {
         if queue.delayed_until.is_some() {
             queue.delayed_until = Some(now);
         }
-        if queue.waiting.len() > LANE_MAX {
+        if queue.waiting.len() > QUEUE_LENGTH_MAX {
             self.drop_outdated(&name);
         }
-        if self.queues.len() > LANES_MAX {
+        if self.queues.len() > QUEUES_MAX {
             self.make_room();
         }
         while self.bytes > BYTES_MAX && self.shrink() {}
@@ -192,22 +193,22 @@ impl WebhookQueue {
 
     /// Queues an event and discards the earlier events of its incident, except one that is in flight.
     pub(super) fn replace(&mut self, delivery: Delivery, now: Stamp) {
-        let sent = usize::from(self.is_in_flight(&delivery.lane));
-        if let Some(lane) = self.queues.get_mut(&delivery.lane) {
+        let sent = usize::from(self.is_in_flight(&delivery.queue_key));
+        if let Some(queue) = self.queues.get_mut(&delivery.queue_key) {
             self.bytes -=
-                lane.waiting.drain(sent..).map(|delivery| delivery.document.json.len()).sum::<usize>();
-            (lane.rejections, lane.is_replaced) = (0, sent > 0);
+                queue.waiting.drain(sent..).map(|delivery| delivery.document.json.len()).sum::<usize>();
+            (queue.rejections, queue.is_replaced) = (0, sent > 0);
         }
         self.push(delivery, now);
     }
 
     /// Returns the newest waiting event of an incident.
-    pub(super) fn last(&self, lane: &str) -> Option<&Delivery> {
-        self.queues.get(lane)?.waiting.back()
+    pub(super) fn last(&self, queue_key: &str) -> Option<&Delivery> {
+        self.queues.get(queue_key)?.waiting.back()
     }
 
-    fn is_in_flight(&self, lane: &str) -> bool {
-        self.in_flight.as_deref() == Some(lane)
+    fn is_in_flight(&self, queue_key: &str) -> bool {
+        self.in_flight.as_deref() == Some(queue_key)
     }
 
     /// Returns the indices of the events that can be dropped from an incident's queue: all except the newest
@@ -241,7 +242,7 @@ impl WebhookQueue {
     /// Drops the least severe incident that has no event in flight, preferring resolved incidents and then
     /// the oldest. Returns whether one was dropped.
     fn make_room(&mut self) -> bool {
-        let is_open = |queue: &IncidentQueue| queue.waiting.back().is_none_or(|last| !last.is_end);
+        let is_open = |queue: &IncidentQueue| queue.waiting.back().is_none_or(|last| !last.is_resolution);
         let rank = |queue: &IncidentQueue| (queue.is_critical(), is_open(queue), queue.order);
         let others = self.queues.iter().filter(|(name, _)| !self.is_in_flight(name));
         let least = others.min_by_key(|(_, queue)| rank(queue)).map(|(name, _)| name.clone());
@@ -267,7 +268,7 @@ impl WebhookQueue {
     pub(super) fn is_over(&self) -> bool {
         let queue = self.in_flight.as_ref().and_then(|name| self.queues.get(name));
         queue
-            .and_then(|queue| queue.waiting.iter().position(|delivery| delivery.is_end))
+            .and_then(|queue| queue.waiting.iter().position(|delivery| delivery.is_resolution))
             .is_some_and(|end| end > 0)
     }
 
@@ -276,7 +277,7 @@ impl WebhookQueue {
     pub(super) fn has_fired_again(&self) -> bool {
         let queue = self.in_flight.as_ref().and_then(|name| self.queues.get(name));
         queue.is_some_and(|queue| {
-            queue.leaves_a_page_open() && queue.waiting.front().is_some_and(|it| it.is_end)
+            queue.leaves_a_page_open() && queue.waiting.front().is_some_and(|it| it.is_resolution)
         })
     }
 

@@ -16,8 +16,9 @@ use serde_json::value::RawValue;
 
 use super::peer_limit;
 use crate::base::failure::{Failure, FailureKind};
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
 use crate::base::stamp::parse_wall_ns;
+use crate::base::text::join_some;
 use crate::decide::check::source::Source;
 use crate::input::recording::{Player, RecordedEpoch};
 use crate::observe::view::{RemarkKind, RemarkScope, label};

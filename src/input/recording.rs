@@ -18,8 +18,8 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use crate::base::name::printable;
 use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::base::text::printable;
 use crate::observe::epoch::{Ended, Epoch, EpochData, EpochInput, Plan};
 pub use items::{BadLine, Item, Items, items};
 pub(crate) use player::{BadLines, Player, RecordedEpochs, SAMPLED_EPOCHS, interval};

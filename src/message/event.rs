@@ -9,7 +9,8 @@ use super::{
     Advice, AffectedAsset, AssetImpact, CatchUp, Cause, Diagnosis, Grounds, Measure, Reason, Severity, State,
 };
 use crate::base::if_known;
-use crate::base::name::{printable, subject_token};
+use crate::base::subject::subject_token;
+use crate::base::text::printable;
 
 /// The prefix of every alert event's `type`, which ends with the check's event name.
 pub(crate) const EVENT_TYPE: &str = "io.metawatch.meta.alert.v1";

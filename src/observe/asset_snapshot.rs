@@ -27,8 +27,9 @@ pub(crate) use request::{ListDetail, RaftzSupport, TargetServer};
 pub(crate) use sample::{Sample, SampleScope};
 
 use crate::base::failure::Why;
-use crate::base::name::{Name, PeerId, printable};
+use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 
 /// Identifies a stream or a consumer within a meta group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::name::{Name, printable, shortened};
+use crate::base::name::Name;
 use crate::base::stamp::Stamp;
+use crate::base::text::{printable, shortened};
 
 /// After this long without a report, we assume that nobody is waiting for `ok-to-stop` any more.
 const REPORT_TTL: Duration = Duration::from_secs(120);

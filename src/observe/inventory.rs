@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use backlog::CatchUpBacklog;
 use losses::ProcessContinuity;
-pub(crate) use losses::{ConsumersAhead, LostStream, MessageLoss, Orphans, StreamRecords, TotalLoss};
+pub(crate) use losses::{ConsumersAhead, LostStream, MessageLoss, OrphanedStreams, StreamRecords, TotalLoss};
 pub(crate) use refresh::{InventoryRefresh, RefreshResult};
 pub(crate) use settled::Doubt;
 pub(crate) use task_health::{RecurringTask, TaskHealth};
@@ -85,7 +85,7 @@ pub(crate) struct Inventory {
     #[serde(default)]
     pub(crate) continuity: ProcessContinuity,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    orphans: Option<Arc<Orphans>>,
+    orphans: Option<Arc<OrphanedStreams>>,
     /// A total loss that META_105 has yet to report. It is saved, because another watcher may take over first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) total_loss: Option<TotalLoss>,
@@ -125,7 +125,7 @@ impl Inventory {
     }
 
     /// Returns the streams that the servers may be about to delete, because the meta log has gone backwards.
-    pub(crate) fn proven_orphans(&self, now_ns: i64) -> Option<&Orphans> {
+    pub(crate) fn proven_orphans(&self, now_ns: i64) -> Option<&OrphanedStreams> {
         self.orphans
             .as_deref()
             .filter(|it| it.proven_ns.is_some() && between(it.seen_ns, now_ns) < LOSS_SHOWN)

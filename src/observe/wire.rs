@@ -356,7 +356,7 @@ fn malformed(detail: &str, server: Option<Server>) -> Reject {
 
 /// Makes a server's or parser's message printable, and short enough for a log line.
 fn bounded(text: &str) -> String {
-    crate::base::name::printable(text).chars().take(200).collect()
+    crate::base::text::printable(text).chars().take(200).collect()
 }
 
 #[cfg(test)]

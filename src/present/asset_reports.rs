@@ -5,8 +5,9 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::base::name::{Name, join_some, printable};
+use crate::base::name::Name;
 use crate::base::stamp::human_duration;
+use crate::base::text::{join_some, printable};
 use crate::decide::asset_text::describe_unchecked;
 use crate::decide::impact::{AssetFilter, AssetReport, AssetReports, Availability, InGroup};
 use crate::decide::lost_data::LostData;

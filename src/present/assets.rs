@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::base::name::{Name, thousands};
+use crate::base::name::Name;
+use crate::base::number::thousands;
 use crate::decide::check::groups_with_local_impact;
 use crate::decide::impact::{AssetReport, AssetReports, Availability};
 use crate::message::{AssetImpact, CatchUp};

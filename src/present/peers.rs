@@ -1,6 +1,7 @@
 //! The peers of a group as a table, for `view` with and without `--watch`.
 
-use crate::base::name::{ShortNames, printable};
+use crate::base::name::ShortNames;
+use crate::base::text::printable;
 use crate::decide::check::Verdict;
 use crate::present::report::words::{
     EVIDENCE_LABELS, VERDICT_LABELS, WITHOUT_LEADER, cause_label, display_text, shown_or,

@@ -12,9 +12,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::name::{ShortNames, printable};
+use crate::base::name::ShortNames;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::parse_wall_ns;
+use crate::base::text::printable;
 use crate::present::assessment::Status;
 use crate::present::status::SystemStatus;
 use crate::present::text::style::{Tone, ago};

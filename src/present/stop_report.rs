@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use super::anonymous::AnonymousDecision;
 use super::asset_reports::labelled;
-use crate::base::name::{join_some, printable, thousands};
+use crate::base::number::thousands;
+use crate::base::text::{join_some, printable};
 use crate::decide::asset_text::{counted, describe_asset_counts};
 use crate::decide::impact::InGroup;
 use crate::decide::stop_gate::{

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::name::subject_token;
 use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::base::subject::subject_token;
 use crate::decide::alert::{Alert, AlertTable, SavedAlert};
 use crate::message::{Event, SEQ_MAX};
 use crate::observe::view::{SavedHistory, read_leniently};

@@ -18,8 +18,8 @@ use tokio::time::timeout;
 
 use crate::base::code::META_001;
 use crate::base::failure::{Failure, FailureKind};
-use crate::base::name::printable;
 use crate::base::stamp::{Stamp, between, parse_wall_ns};
+use crate::base::text::printable;
 use crate::message::{CauseKind, Heartbeat, State, Status};
 use crate::present::assessment;
 use crate::present::text::style::{Tone, folded, width, wrapped};

@@ -20,10 +20,10 @@ use tokio::time::timeout;
 
 use crate::base::failure::Failure;
 use crate::base::log::Level;
-use crate::base::name::join_some;
 use crate::base::stamp::Stamp;
+use crate::base::text::join_some;
 use crate::doctor::forwarders;
-use crate::forward::answer::{Answer, Meaning};
+use crate::forward::response::{HttpResponse, Meaning};
 use crate::forward::{ConnectionStatus, Forward, ForwardRules, ReceiverKind};
 use crate::present::runbook::RunbookUrl;
 use crate::shell::clock::Clock;
@@ -129,7 +129,10 @@ async fn warn_outside_system_account(link: FailoverHandle) {
 
 /// Posts a test alert to every receiver. Returns each receiver's name, its response, and the start of the
 /// response body if the post failed.
-pub(crate) async fn test(args: &ForwardArgs, env: &Env) -> Result<Vec<(String, Answer, String)>, Failure> {
+pub(crate) async fn test(
+    args: &ForwardArgs,
+    env: &Env,
+) -> Result<Vec<(String, HttpResponse, String)>, Failure> {
     let receivers = receivers(args, env)?;
     // Validate `--ping-url` before sending anything, because the test alert pages real people.
     PingService::from_args(args, env)?;
@@ -141,7 +144,7 @@ pub(crate) async fn test(args: &ForwardArgs, env: &Env) -> Result<Vec<(String, A
         let Some(receiver) = receivers.get(post.receiver) else { continue };
         let result = receiver.post(&post, forward.is_already_over(post.receiver), now).await;
         let answer = if result.answer.meaning() == Meaning::Taken && !result.has_response() {
-            Answer::None("its template renders nothing for a test alert".to_owned())
+            HttpResponse::None("its template renders nothing for a test alert".to_owned())
         } else {
             result.answer.clone()
         };

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::failure::Failure;
-use crate::base::name::printable;
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 use crate::shell::clock::Clock;
 use crate::shell::nats::config::Env;
 use crate::watcher::daemon::{Progress, Supervision};

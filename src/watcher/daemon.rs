@@ -49,7 +49,7 @@ use crate::watcher::election::{PeerMessage, Role, WatcherIdentity};
 pub(crate) use aux_state::AuxStateContents;
 use aux_state::{AuxDocuments, AuxStateWrites};
 use coordinator::Coordinator;
-pub(crate) use dispatch::{Dispatcher, Mode};
+pub(crate) use dispatch::{Mode, OutboxSender};
 pub(crate) use effect::{AlertLink, DeliveryReport, EpochEnd, LinkNews, Order, Published, Stored};
 pub(crate) use effect::{Effect, Wake};
 use inventory::KeptInventory;
@@ -124,7 +124,7 @@ enum Phase {
 pub(crate) struct Daemon {
     pipeline: Pipeline,
     coordinator: Coordinator,
-    dispatcher: Dispatcher,
+    sender: OutboxSender,
     persistence: Persistence,
     aux_state_writes: AuxStateWrites,
     timeout: Duration,
@@ -173,7 +173,7 @@ impl Daemon {
         let known = restored.clone().unwrap_or_default();
         let mut coordinator = Coordinator::new(me, settings.rules.interval, &settings.prefix, known, now);
         let aux_state_writes = AuxStateWrites::restore(aux_states, coordinator.election.aux_states());
-        let dispatcher = Dispatcher::new(mode, shared, &settings.prefix);
+        let sender = OutboxSender::new(mode, shared, &settings.prefix);
         let mut history = History::default();
         history.retire(config.retired, now);
         if config.has_new_addresses {
@@ -185,7 +185,7 @@ impl Daemon {
             pipeline: Pipeline::with_options(settings, options),
             gate_reports: LastGateReports::default(),
             coordinator,
-            dispatcher,
+            sender,
             persistence: Persistence::new(persistent),
             aux_state_writes,
             timeout,
@@ -231,7 +231,7 @@ impl Daemon {
             let hint = "if these are different systems, give each its own --state file";
             self.lines.push(Line::warn(text).hint(hint));
         }
-        self.dispatcher.outbox.replace(waiting);
+        self.sender.outbox.replace(waiting);
         self.changed = true;
     }
 
@@ -242,7 +242,7 @@ impl Daemon {
 
     /// The events that wait for delivery.
     pub(crate) fn outbox(&self) -> &Outbox {
-        &self.dispatcher.outbox
+        &self.sender.outbox
     }
 
     /// The role of this watcher among the others.
@@ -295,7 +295,7 @@ impl Daemon {
             Phase::ShuttingDown(until) => until,
         };
         let tick = self.coordinator.next_tick(now);
-        let times = [self.persistence.next_due(), self.dispatcher.next_due(now)].into_iter().flatten();
+        let times = [self.persistence.next_due(), self.sender.next_due(now)].into_iter().flatten();
         let times = times.chain([phase]).filter(|time| !now.has_reached(*time));
         let next = times.fold(tick, |one, other| min_by_key(one, other, |at| at.steady_ns()));
         // `next` ignores deadlines that have passed, because their work is either done or waiting for an
@@ -323,7 +323,7 @@ impl Daemon {
                 if let DeliveryReport::Link(link) = &report {
                     self.coordinator.set_alert_connection(link.up, now);
                 }
-                self.dispatcher.receive(report, now, &mut self.lines);
+                self.sender.receive(report, now, &mut self.lines);
             }
             Wake::Saved(saved) => self.persistence.saved(saved, &mut self.lines),
             Wake::SentToPeers(sent) => self.coordinator.messages_sent(sent, now),
@@ -368,7 +368,7 @@ impl Daemon {
 
     fn receive(&mut self, messages: Vec<PeerMessage>, now: Stamp) {
         for message in messages {
-            let outbox = &mut self.dispatcher.outbox;
+            let outbox = &mut self.sender.outbox;
             if self.coordinator.receive(message, &mut self.pipeline, outbox, now, &mut self.lines) {
                 self.changed = true;
                 self.persistence.change();
@@ -395,10 +395,10 @@ impl Daemon {
         }
         self.receive_link_news(&news, now);
         let answered = gathered.heard > 0;
-        self.dispatcher.epoch_ended(answered, generation, gathered.opened);
+        self.sender.epoch_ended(answered, generation, gathered.opened);
         for (at, announcement) in &gathered.announcements {
             if announcement.kind == AnnouncementKind::Shutdown {
-                self.dispatcher.server_stopped(*at);
+                self.sender.server_stopped(*at);
             }
         }
         self.coordinator.epoch_ended(answered);
@@ -451,7 +451,7 @@ impl Daemon {
             heartbeat.summary = rejection.headline("the watcher");
             heartbeat.credentials_rejected = Some(rejection);
         }
-        self.dispatcher.heartbeat(heartbeat, now)
+        self.sender.heartbeat(heartbeat, now)
     }
 
     /// Evaluates the responses to follow-up requests and puts the resulting events into the outbox.
@@ -470,10 +470,10 @@ impl Daemon {
         self.enqueue(events, now, effects);
     }
 
-    /// Passes the polling connection's events to the dispatcher and the coordinator.
+    /// Passes the polling connection's events to the sender and the coordinator.
     fn receive_link_news(&mut self, news: &[LinkNews], now: Stamp) {
         for news in news {
-            self.dispatcher.receive_link_news(news, now, &mut self.lines);
+            self.sender.receive_link_news(news, now, &mut self.lines);
             self.coordinator.receive_link_news(news, &mut self.lines);
         }
     }
@@ -485,7 +485,7 @@ impl Daemon {
         self.loss_counters.add(LossKind::Replies, counts.dropped + counts.announcements_dropped + full);
         self.loss_counters.add(LossKind::Unreadable, counts.rejected);
         self.loss_counters.raise(LossKind::Alerts, self.pipeline.alert_table().overflow());
-        self.loss_counters.raise(LossKind::Shortened, self.dispatcher.shortened);
+        self.loss_counters.raise(LossKind::Shortened, self.sender.shortened);
         self.loss_counters.raise(LossKind::Disbelieved, self.coordinator.refused());
         self.loss_counters.raise(LossKind::SavedEntries, self.pipeline.rejected_entries());
     }
@@ -506,14 +506,14 @@ impl Daemon {
         for outgoing in events {
             self.status_history.recent.take(&outgoing.event);
             effects.push(Effect::Announce(Box::new(outgoing.event.clone())));
-            self.dispatcher.enqueue(outgoing, now);
+            self.sender.enqueue(outgoing, now);
         }
     }
 
     /// Decides again whether this watcher is active. If it has just become active, it opens an epoch at once.
     fn tick(&mut self, now: Stamp) {
-        self.coordinator.election.fit = !self.persistence.failing && !self.dispatcher.is_refused(now);
-        let outbox = &mut self.dispatcher.outbox;
+        self.coordinator.election.fit = !self.persistence.failing && !self.sender.is_refused(now);
+        let outbox = &mut self.sender.outbox;
         if self.coordinator.tick(&mut self.pipeline, outbox, now, &mut self.lines) {
             self.changed = true;
             // Write the state file, because becoming active gives the replicated state a new version even if
@@ -560,12 +560,12 @@ impl Daemon {
             // An event may be published once any version of the replicated state that contains it has been
             // saved and replicated. Don't wait for the latest state, because in a mass failure the state
             // changes faster than it can be written.
-            let end = self.dispatcher.outbox.next_place();
+            let end = self.sender.outbox.next_place();
             let known = self.persistence.safe_until(end).min(self.coordinator.replicated_until(end, now));
-            self.dispatcher.outbox.release(known);
-            self.dispatcher.advance(now, effects);
+            self.sender.outbox.release(known);
+            self.sender.advance(now, effects);
         }
-        self.dispatcher.log_losses(&mut self.lines);
+        self.sender.log_losses(&mut self.lines);
         self.loss_counters.log(now, &mut self.lines);
         if let Phase::ShuttingDown(until) = self.phase {
             self.advance_shutdown(until, now, effects);
@@ -576,14 +576,14 @@ impl Daemon {
     fn keep(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
         self.keep_aux_states(now);
         if std::mem::take(&mut self.changed) {
-            let mut state = self.pipeline.replicated_state(self.dispatcher.outbox.iter());
+            let mut state = self.pipeline.replicated_state(self.sender.outbox.iter());
             let others = self.coordinator.election.watchers() > 1;
             state.history = (others && self.is_active(now)).then(|| self.pipeline.saved_history(now));
             if self.coordinator.election.keep(state, now) {
                 self.persistence.change();
             }
         }
-        if self.persistence.wants_to_save(self.dispatcher.outbox.next_place()) {
+        if self.persistence.wants_to_save(self.sender.outbox.next_place()) {
             effects.push(Effect::Save(Box::new(self.coordinator.election.to_be_saved().clone())));
         }
         self.persistence.advance(now, &mut self.lines);
@@ -595,7 +595,7 @@ impl Daemon {
         let has_replies = self.current(now).is_some_and(|step| step.view.epoch.informative);
         let documents =
             &mut AuxDocuments { election: &mut self.coordinator.election, lines: &mut self.lines };
-        let outbox = self.changed.then_some(&self.dispatcher.outbox);
+        let outbox = self.changed.then_some(&self.sender.outbox);
         let alerts = (self.changed && is_active).then_some(self.pipeline.alert_table());
         history::update(&mut self.history, outbox, alerts, documents, now);
         if is_reserve {
@@ -620,7 +620,7 @@ impl Daemon {
         if std::mem::replace(&mut self.subscribes_to_all, subscribes_to_all) != subscribes_to_all {
             effects.push(Effect::SubscribeToAllPeers(subscribes_to_all));
         }
-        let end = self.dispatcher.outbox.next_place();
+        let end = self.sender.outbox.next_place();
         if let Some(messages) = self.coordinator.state_messages(now, self.peer_limit, end, &mut self.lines) {
             effects.push(Effect::SendToPeers(messages));
         }
@@ -633,7 +633,7 @@ impl Daemon {
     /// at the deadline.
     fn advance_shutdown(&mut self, until: Stamp, now: Stamp, effects: &mut Vec<Effect>) {
         let late = now.plus(SHUTDOWN_MAX.saturating_sub(LAST_EVENTS_MAX)).has_reached(until);
-        let settled = self.dispatcher.is_settled() && !self.dispatcher.outbox.has_held();
+        let settled = self.sender.is_settled() && !self.sender.outbox.has_held();
         if !self.farewell_sent && (settled || late || !self.is_active(now)) {
             self.farewell_sent = true;
             self.changed = true;
@@ -646,7 +646,7 @@ impl Daemon {
                 && self.aux_state_writes.are_done(self.coordinator.election.aux_states(), self.phase, now));
         let done = self.farewell_sent && self.coordinator.is_idle() && saved;
         if done || now.has_reached(until) {
-            let waiting = self.dispatcher.outbox.waiting();
+            let waiting = self.sender.outbox.waiting();
             if waiting > 0 {
                 self.lines
                     .push(Line::warn(format!("alert events that may not have been delivered: {waiting}")));

@@ -67,8 +67,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
+use crate::base::text::shortened;
 use crate::observe::view::{HistoryTimes, SavedHistory};
 use crate::publish::replicated_state::{NAME_MAX, ReplicatedState};
 pub(crate) use aux_state::{AUX_STATE_BYTES_MAX, AuxState, AuxStates};

@@ -147,7 +147,7 @@ fn label_values_are_escaped() {
     test_watcher.watch(&world, 3);
     let samples = samples(&test_watcher);
     let reported = samples.labels("metawatch_meta_peer_info", "name");
-    let shown = names.map(|name| crate::base::name::printable(name).into_owned());
+    let shown = names.map(|name| crate::base::text::printable(name).into_owned());
     assert_eq!(reported, shown.iter().map(String::as_str).collect());
     assert_eq!(samples.labels("metawatch_meta_group_info", "leader"), BTreeSet::from([names[0]]));
     assert_eq!(samples.all("metawatch_meta_peer_offline", &[]).len(), names.len());

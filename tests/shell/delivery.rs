@@ -20,7 +20,7 @@ use crate::publish::event::Outgoing;
 use crate::shell::clock::Clock;
 use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env};
 use crate::shell::nats::publish::{AlertConnection, Publisher, PublisherReport};
-use crate::watcher::daemon::{Dispatcher, Effect, Mode};
+use crate::watcher::daemon::{Effect, Mode, OutboxSender};
 
 const FIRING: &str = include_str!("../data/events/v1/meta_001-firing-reported.json");
 
@@ -88,24 +88,24 @@ fn deliver(url: &str, user: &'static str, inbox: &str, mode: Mode, events: Vec<O
         let connection =
             AlertConnection::following_majority(config, tokio::sync::watch::Sender::default().subscribe());
         let publisher = Publisher::start(connection, clock, "metawatch", reports);
-        let mut dispatcher = Dispatcher::new(mode, false, "metawatch");
+        let mut sender = OutboxSender::new(mode, false, "metawatch");
         for event in events {
-            dispatcher.enqueue(event, clock.now());
+            sender.enqueue(event, clock.now());
         }
-        dispatcher.outbox.release(u64::MAX);
-        while dispatcher.outbox.iter().next().is_some() {
+        sender.outbox.release(u64::MAX);
+        while sender.outbox.iter().next().is_some() {
             let mut effects = Vec::new();
-            dispatcher.advance(clock.now(), &mut effects);
+            sender.advance(clock.now(), &mut effects);
             for effect in effects {
                 let Effect::Deliver(effect) = effect else { panic!("{effect:?}") };
                 assert!(publisher.order(effect).is_none(), "there is room for every order");
             }
             let report = tokio::time::timeout(Duration::from_millis(50), reported.recv()).await;
             if let Ok(Some(PublisherReport::Delivery(report))) = report {
-                dispatcher.receive(report, clock.now(), &mut lines);
+                sender.receive(report, clock.now(), &mut lines);
             }
         }
-        assert_eq!(dispatcher.outbox.dropped(), 0, "{lines:?}");
+        assert_eq!(sender.outbox.dropped(), 0, "{lines:?}");
     })
 }
 

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::base::stamp::Stamp;
-use crate::forward::answer::Answer;
+use crate::forward::response::HttpResponse;
 use crate::forward::{Forward, ForwardRules, ReceiverKind, SavedForward};
 use crate::observe::inventory::Inventories;
 use crate::observe::view::SavedRuns;
@@ -116,7 +116,7 @@ fn released_forwarder_state_loads() {
         forward.handle_timeout(now);
         let post = forward.poll_post(now).unwrap();
         assert!(queue.iter().any(|event| event["body"] == *post.body), "{post:?}");
-        forward.handle_response(post.receiver, &Answer::Status { code: 200, retry_after: None }, now);
+        forward.handle_response(post.receiver, &HttpResponse::Status { code: 200, retry_after: None }, now);
         assert_eq!(forward.waiting(), queue.len() - 1);
     }
 }

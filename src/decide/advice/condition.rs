@@ -1,7 +1,7 @@
 //! Advice for a peer or group that works but needs attention, for example because its storage is filling up.
 
 use super::{instruct, raft, restart, run, step_down};
-use crate::base::name::printable;
+use crate::base::text::printable;
 use crate::message::{Advice, CauseKind};
 
 /// Returns the advice for a problem that leaves the peer or group working; `None` for any other cause. `name`

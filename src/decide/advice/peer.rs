@@ -3,7 +3,7 @@
 use super::condition::for_condition;
 use super::meta_log::warn_first;
 use super::{instruct, list, raft, run, shell_quoted, single_quoted, step_down};
-use crate::base::name::printable;
+use crate::base::text::printable;
 use crate::message::{Advice, CauseKind, Diagnosis, DiagnosisKind};
 
 /// The condition for starting a peer. A server that was renamed leaves its other name behind as an offline peer, and

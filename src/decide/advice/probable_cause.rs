@@ -15,7 +15,8 @@ use super::{
     run_metawatch, supercluster,
 };
 use crate::base::code;
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
+use crate::base::text::join_some;
 use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, Finding, Impact, ProbableCause, Subject, Verdict};

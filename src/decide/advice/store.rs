@@ -1,7 +1,7 @@
 //! Advice on stores that are empty, broken or full.
 
 use super::{GroupCase, instruct, raft, run, run_metawatch};
-use crate::base::name::join_some;
+use crate::base::text::join_some;
 use crate::message::{Advice, CauseKind, DiagnosisKind};
 use crate::observe::view::{GroupView, StoreUsage};
 

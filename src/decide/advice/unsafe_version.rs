@@ -1,7 +1,8 @@
 //! The first step for servers whose nats-server version can empty their R1 streams when it starts.
 
 use super::{Responders, instruct};
-use crate::base::name::{Name, join_some, printable};
+use crate::base::name::Name;
+use crate::base::text::{join_some, printable};
 use crate::decide::check::{Finding, ProbableCause, Subject};
 use crate::decide::impact::AssetReport;
 use crate::message::Advice;

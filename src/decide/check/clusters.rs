@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Context;
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
+use crate::base::text::join_some;
 use crate::observe::view::{Answer, Contact, GroupView, PeerView};
 
 /// A cluster needs this many peers to be reported as a unit. With a single peer, alerts name the server

@@ -7,9 +7,9 @@
 
 use super::level::{compare, without_data};
 use super::{Check, Context, Finding, Subject, Verdict};
-use crate::base::name::join_some;
 use crate::base::rules::LEADER_CHANGE_SETTLES;
 use crate::base::stamp::human_duration;
+use crate::base::text::join_some;
 use crate::message::{CauseKind, Measure, Severity, Unit};
 use crate::observe::view::{GroupView, LeaderChange};
 

@@ -7,7 +7,7 @@
 
 use super::level::{compare, without_data};
 use super::{Check, Context, Finding, Subject, Verdict};
-use crate::base::name::thousands;
+use crate::base::number::thousands;
 use crate::message::{CauseKind, Measure, Severity, Unit};
 use crate::observe::view::{GroupView, PeerView};
 

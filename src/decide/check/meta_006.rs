@@ -13,11 +13,12 @@ use super::returning::is_behind_a_catch_up;
 use super::unreachable::{may_work_elsewhere, names};
 use super::{Check, Context, Finding, ProbableCause, Problem, Subject, Verdict, Witness};
 use crate::base::code;
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
 use crate::base::rules::{
     CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, SHORT_MIN, STANDING_EPOCHS_MIN, WITHOUT_LIST_LEADS_MAX,
 };
 use crate::base::stamp::{Stamp, human_duration};
+use crate::base::text::join_some;
 use crate::message::{CauseKind, Grounds, Severity};
 use crate::observe::view::{Answer, GroupView, MetaHealth, PeerView, Route, Streak};
 use crate::observe::wire::Row;

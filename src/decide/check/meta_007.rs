@@ -8,8 +8,8 @@ use super::level::{fault, without_data};
 use super::removal::RemovedNames;
 use super::{Check, Context, Finding, Subject, Verdict};
 use crate::base::code;
-use crate::base::name::join_some;
 use crate::base::rules::CHANGE_SHOWN;
+use crate::base::text::join_some;
 use crate::message::{CauseKind, Severity};
 use crate::observe::view::{GroupView, Removed, RemovedPeer};
 

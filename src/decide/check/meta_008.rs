@@ -6,7 +6,7 @@
 
 use super::level::{compare, fault, without_data};
 use super::{Check, Context, Finding, Subject, Verdict};
-use crate::base::name::thousands;
+use crate::base::number::thousands;
 use crate::base::rules::STANDING_EPOCHS_MIN;
 use crate::base::stamp::human_duration;
 use crate::message::{CauseKind, Measure, Severity, Unit};

@@ -3,7 +3,7 @@
 
 use super::level::{each_peer, fault};
 use super::{Check, Context, Finding, Subject, Verdict};
-use crate::base::name::thousands;
+use crate::base::number::thousands;
 use crate::base::stamp::human_duration;
 use crate::message::{CauseKind, Severity};
 use crate::observe::view::{GroupView, PeerView};

@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use super::level::{fault, without_data};
 use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
 use crate::base::code;
-use crate::base::name::{PeerId, join_some};
+use crate::base::name::PeerId;
 use crate::base::stamp::human_duration;
+use crate::base::text::join_some;
 use crate::message::Severity;
 use crate::observe::view::{CrashLoop, GroupView, LOOP_WINDOW, Restarts};
 

@@ -11,7 +11,8 @@ use std::time::Duration;
 use super::level::{fault, without_data};
 use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
 use crate::base::code;
-use crate::base::name::{PeerId, join_some};
+use crate::base::name::PeerId;
+use crate::base::text::join_some;
 use crate::message::Severity;
 use crate::observe::view::{Answer, GroupView, PeerView, Route, RouteMesh};
 

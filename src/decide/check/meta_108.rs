@@ -8,8 +8,9 @@ use std::time::Duration;
 use super::level::{fault, without_data};
 use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
 use crate::base::code;
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
 use crate::base::stamp::{human_duration, millis};
+use crate::base::text::join_some;
 use crate::message::{Measure, Severity, Unit};
 use crate::observe::view::{Answer, GroupView, OutageStage, TotalOutage};
 

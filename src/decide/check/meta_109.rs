@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
 use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
-use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
+use crate::base::text::shortened;
 use crate::decide::asset_text::{counted, some_names};
 use crate::decide::lost_data::{describe_consumer_ahead, describe_lost_stream};
 use crate::message::Severity;
 use crate::observe::asset_snapshot::AssetKey;
-use crate::observe::inventory::{Inventory, LostStream, MessageLoss, Orphans};
+use crate::observe::inventory::{Inventory, LostStream, MessageLoss, OrphanedStreams};
 use crate::observe::view::GroupView;
 
 /// The maximum number of streams, and separately of consumers, that an alert lists in its reasons.
@@ -108,7 +108,11 @@ fn of_streams(losses: &[&MessageLoss], names: bool) -> Option<(String, Vec<Strin
 }
 
 /// Returns the headline and the reasons for the streams that the meta log may no longer have.
-fn of_orphans(orphans: &Orphans, inventory: &Inventory, names: bool) -> Option<(String, Vec<String>)> {
+fn of_orphans(
+    orphans: &OrphanedStreams,
+    inventory: &Inventory,
+    names: bool,
+) -> Option<(String, Vec<String>)> {
     let (count, mut labels) =
         (orphans.keys().len() as u64, orphans.keys().map(|it| it.label(&inventory.accounts)));
     let first = labels.next()?;

@@ -3,7 +3,7 @@
 
 use super::level::{fault, without_data};
 use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
-use crate::base::name::{printable, shortened};
+use crate::base::text::{printable, shortened};
 use crate::message::{Grounds, Severity};
 use crate::observe::inventory::RecurringTask;
 use crate::observe::view::GroupView;

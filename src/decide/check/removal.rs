@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Finding, ProbableCause};
-use crate::base::name::join_some;
 use crate::base::rules::CHANGE_SHOWN;
 use crate::base::stamp::Stamp;
+use crate::base::text::join_some;
 use crate::message::CauseKind;
 use crate::observe::view::{ClusterView, GroupView, RemovedPeer};
 

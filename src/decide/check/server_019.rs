@@ -9,7 +9,7 @@
 
 use super::level::{compare, each_peer};
 use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
-use crate::base::name::bytes;
+use crate::base::number::bytes;
 use crate::base::rules::STORAGE_BELIEVED_MAX;
 use crate::base::stamp::human_duration;
 use crate::message::{CauseKind, Measure, Severity, Unit};

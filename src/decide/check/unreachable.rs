@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use super::clusters;
 use super::{Context, Finding, ProbableCause};
 use crate::base::code;
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
+use crate::base::text::join_some;
 use crate::message::CauseKind;
 use crate::observe::view::{Answer, GroupView, PeerView};
 

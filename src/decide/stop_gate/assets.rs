@@ -10,7 +10,8 @@ use super::restart_order::{could_elect_a_laggard, first_to_restart, is_down_at_l
 use super::snapshots::GroupSnapshots;
 use super::stopped_streams::stopped_streams;
 use super::{KnownGaps, REPLICATED, RestartLoss, StopRequest, Upgrade};
-use crate::base::name::{PeerId, printable};
+use crate::base::name::PeerId;
+use crate::base::text::printable;
 use crate::decide::asset_text::{
     counted, describe_difference, describe_membership, describe_replica, describe_unchecked, with_error,
 };

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::StopRequest;
 use super::members::members;
-use crate::base::name::{Name, PeerId, printable};
+use crate::base::name::{Name, PeerId};
+use crate::base::text::printable;
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::view::{ClusterView, GroupView, Part, ServerView};
 

@@ -1,7 +1,8 @@
 //! Formats the cost of a failure for one screen of 80 columns and 24 rows.
 
 use super::{Cost, CostKind, FailureCost, ServerCost};
-use crate::base::name::{elided, join_some};
+use crate::base::name::elided;
+use crate::base::text::join_some;
 use crate::decide::asset_text::counted;
 use crate::decide::stop_gate::Safety;
 use crate::present::text::style::{Style, Tone, width, wrapped};

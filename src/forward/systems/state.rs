@@ -31,7 +31,7 @@ pub(in crate::forward) struct SystemState {
     /// Incidents that resolved before this time are not replayed from history. In nanoseconds since 1970,
     /// by the watchers' clock.
     pub(in crate::forward) history_known_until: Option<i64>,
-    pub(in crate::forward) orphans: Orphans,
+    pub(in crate::forward) orphans: OrphanedPages,
 }
 
 impl SystemState {
@@ -66,7 +66,7 @@ pub(in crate::forward) struct Blindness {
 /// Tracks pages that another forwarder may have left open, to resolve them once the system's groups are
 /// healthy.
 #[derive(Clone, Debug, Default)]
-pub(in crate::forward) struct Orphans {
+pub(in crate::forward) struct OrphanedPages {
     /// Whether the system has had an outage since our start.
     pub(in crate::forward) had_outage: bool,
     /// The groups for which we have already resolved other forwarders' pages since their last outage.
@@ -75,7 +75,7 @@ pub(in crate::forward) struct Orphans {
     pub(in crate::forward) resolutions: Vec<Notification>,
 }
 
-impl Orphans {
+impl OrphanedPages {
     /// Records an outage of a meta group, or of the whole system if `group` is `None`, so that other
     /// forwarders' pages are resolved after the recovery.
     pub(in crate::forward) fn record_outage(&mut self, group: Option<&str>) {

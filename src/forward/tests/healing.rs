@@ -213,15 +213,15 @@ fn expired_alerts_reopen_when_watcher_returns() {
 
 #[test]
 fn restored_alert_expires_only_after_missing_heartbeats_are_reported() {
-    for (deaf, in_the_end) in [(false, QUIET), (true, "metawatch.a")] {
+    for (are_heartbeats_denied, in_the_end) in [(false, QUIET), (true, "metawatch.a")] {
         let mut harness = watching();
         harness.publish(&event("a", 1, State::Firing));
         let earlier = harness.posts.clone();
         harness.reboot(0);
-        (harness.posts, harness.forward.deaf) = (earlier, deaf);
+        (harness.posts, harness.forward.are_heartbeats_denied) = (earlier, are_heartbeats_denied);
         harness.forward.rules.keep = Duration::from_secs(5);
         harness.pass(10, None);
-        assert!(harness.forward.dispatcher.alerts.is_page("a"));
+        assert!(harness.forward.router.alerts.is_page("a"));
         harness.pass(60, None);
         assert_eq!(harness.at_pagerduty(), (vec![in_the_end.to_owned()], false));
     }
@@ -231,7 +231,7 @@ fn restored_alert_expires_only_after_missing_heartbeats_are_reported() {
 fn denied_heartbeat_subscription_does_not_delay_resolution() {
     let mut harness = watching();
     harness.reboot(0);
-    harness.forward.deaf = true;
+    harness.forward.are_heartbeats_denied = true;
     harness.publish(&event("a", 1, State::Firing));
     harness.pass(20, None);
     harness.assert_open(&["metawatch.a"]);

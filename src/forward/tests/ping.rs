@@ -30,7 +30,7 @@ impl Pinging {
         Self { harness, schedule, pings: Vec::new(), receives_heartbeats: true }
     }
 
-    fn run(&mut self, until: u64, active: &[&Event], answer: impl Fn(&Post) -> Answer) {
+    fn run(&mut self, until: u64, active: &[&Event], answer: impl Fn(&Post) -> HttpResponse) {
         while self.harness.now < until {
             if self.receives_heartbeats {
                 self.harness.run(self.harness.now + 1, active, &answer);
@@ -45,7 +45,7 @@ impl Pinging {
     }
 
     /// Simulates a healthy system until second 40, and then a critical alert.
-    fn outage(&mut self, until: u64, answer: impl Fn(&Post) -> Answer) {
+    fn outage(&mut self, until: u64, answer: impl Fn(&Post) -> HttpResponse) {
         self.run(40, &[], |_| OK);
         self.harness.event("a", 1, State::Firing);
         self.run(until, &[&event("a", 1, State::Firing)], answer);
@@ -61,7 +61,7 @@ fn every_minute(until: u64) -> Vec<u64> {
 }
 
 /// Every kind of receiver with every kind of failure.
-fn failing_receivers() -> impl Iterator<Item = (Pinging, Answer, String)> {
+fn failing_receivers() -> impl Iterator<Item = (Pinging, HttpResponse, String)> {
     RECEIVERS.into_iter().flat_map(|receiver| {
         [down(), status(400), status(403), status(429), status(503)]
             .map(|failure| (Pinging::new(&[receiver]), failure.clone(), format!("{receiver:?}, {failure:?}")))
@@ -120,7 +120,7 @@ fn queued_warnings_do_not_pause_pings() {
 #[test]
 fn no_pings_while_heartbeats_are_denied() {
     let mut it = Pinging::new(&RECEIVERS);
-    (it.harness.forward.deaf, it.receives_heartbeats) = (true, false);
+    (it.harness.forward.are_heartbeats_denied, it.receives_heartbeats) = (true, false);
     it.run(100, &[], |_| OK);
     it.harness.forward.set_connection_status(ConnectionStatus::Lost, at(100));
     it.run(300, &[], |_| OK);
@@ -184,7 +184,7 @@ fn disconnected_forwarder_pings_only_if_receiver_works() {
 fn restart_with_undelivered_alert_does_not_ping() {
     for (mut it, failure, case) in failing_receivers() {
         it.outage(200, |_| failure.clone());
-        let kind = match it.harness.forward.dispatcher.receivers[0].backlog.queue() {
+        let kind = match it.harness.forward.router.receivers[0].backlog.queue() {
             Some(_) => ReceiverKind::Webhook,
             None => ReceiverKind::Alertmanager,
         };

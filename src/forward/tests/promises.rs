@@ -355,9 +355,9 @@ fn reused_event_id_gets_new_idempotency_key() {
         let resolution = Event { timestamp: wall(60), ..event("a", 2, State::Resolved) };
         let notification = |event: &Event| Notification::of_event(event, &json!(event).to_string(), at(0));
         let post = |harness: &mut Harness, events: &[&Event]| {
-            events.iter().for_each(|event| {
-                harness.forward.dispatcher.receivers[0].enqueue(&notification(event), at(0))
-            });
+            events
+                .iter()
+                .for_each(|event| harness.forward.router.receivers[0].enqueue(&notification(event), at(0)));
             harness.post(|_| OK);
         };
         if has_posted_beginning {

@@ -1,7 +1,7 @@
 //! Tests of rejected posts and of queue limits.
 
 use super::*;
-use crate::forward::webhook::{BYTES_MAX, LANES_MAX};
+use crate::forward::webhook::{BYTES_MAX, QUEUES_MAX};
 
 fn is_poison(post: &Post) -> bool {
     post.key.as_deref() == Some("a.1")
@@ -34,7 +34,7 @@ fn critical_alert_is_retried_within_one_minute() {
         let mut harness = Harness::new(&[ReceiverKind::Webhook, ReceiverKind::Alertmanager]);
         harness.event("a", 1, State::Firing);
         let open = event("a", 1, State::Firing);
-        harness.run(900, &[&open], |_| Answer::Status { code, retry_after: Some(1_500) });
+        harness.run(900, &[&open], |_| HttpResponse::Status { code, retry_after: Some(1_500) });
         for receiver in 0..2 {
             let tries = harness.posts.iter().filter(|(_, post)| post.receiver == receiver).map(|(at, _)| *at);
             let times: Vec<u64> = [0].into_iter().chain(tries).chain([900]).collect();
@@ -136,7 +136,7 @@ fn queue_byte_limit_drops_outdated_events_first() {
     }
     let kept = harness.forward.waiting();
     assert!(kept * large.len() <= BYTES_MAX, "{kept}");
-    assert!((100..LANES_MAX).contains(&kept), "{kept}");
+    assert!((100..QUEUES_MAX).contains(&kept), "{kept}");
     harness.post(|_| OK);
     let newest = harness.keys().iter().filter(|key| key.ends_with(".3")).count();
     assert_eq!(newest, 100, "of each incident its newest state");
@@ -181,7 +181,7 @@ fn incidents_with_same_labels_are_bounded() {
         let lines = harness.forward.handle_event(&event, "{}", at(0));
         harness.record_lines(lines);
     }
-    assert_eq!(harness.forward.dispatcher.alerts.open_incidents().len(), 1_000);
+    assert_eq!(harness.forward.router.alerts.open_incidents().len(), 1_000);
     assert_eq!(harness.lines.len(), 1, "{:?}", harness.lines);
     harness.post(|_| OK);
     assert_eq!(harness.alerts().len(), 1);

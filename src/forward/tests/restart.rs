@@ -119,7 +119,7 @@ fn webhooks_on_same_host_keep_own_queues() {
     let harness_with = |paths: &[&str]| {
         let mut harness = Harness::new(&vec![ReceiverKind::Webhook; paths.len()]);
         for (number, path) in paths.iter().enumerate() {
-            harness.forward.dispatcher.receivers[number].name = "webhook https://pager".to_owned();
+            harness.forward.router.receivers[number].name = "webhook https://pager".to_owned();
             harness.forward.set_fingerprint(number, path);
         }
         harness

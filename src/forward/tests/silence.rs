@@ -164,7 +164,7 @@ fn silent_system_is_forgotten_after_one_day() {
 #[test]
 fn heartbeats_are_not_reported_missing_if_subscription_is_denied() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
-    harness.forward.deaf = true;
+    harness.forward.are_heartbeats_denied = true;
     for heard in [false, true] {
         if heard {
             // The user is granted permission to subscribe to heartbeats.

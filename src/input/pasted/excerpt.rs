@@ -5,7 +5,7 @@ use std::ops::Range;
 use serde_json::Value;
 
 use super::{Snapshot, Unusable};
-use crate::base::name::parser_error;
+use crate::base::text::parser_error;
 
 const KEY: &str = "\"meta_cluster\"";
 const COPY_AGAIN: &str = "pass the complete output of `curl HOST:8222/jsz`, from the meta leader";

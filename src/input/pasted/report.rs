@@ -8,7 +8,8 @@ use serde_json::json;
 use super::cells::{cell, cells, is_border};
 use super::table::{self, MetaTable, TITLE};
 use super::{Snapshot, Unusable};
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
+use crate::base::text::join_some;
 use crate::input::server_index::{ServerIndex, is_same_server};
 use crate::observe::view::RemarkKind;
 

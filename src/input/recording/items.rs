@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{RecordedEpoch, RecordedEvent, VERSION, bounded};
-use crate::base::name::parser_error;
+use crate::base::text::parser_error;
 
 /// A JSON value from a recording, or from a file of saved replies.
 #[derive(Debug)]

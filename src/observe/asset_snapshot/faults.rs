@@ -13,7 +13,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{ApiReply, AssetKey, AssetSnapshot};
-use crate::base::name::{Name, PeerId, printable, shortened};
+use crate::base::name::{Name, PeerId};
+use crate::base::text::{printable, shortened};
 use crate::observe::wire::health::{META_WRITE_ERROR, describe_errno, is_disk_failure};
 
 /// The size limit for a decompressed `HEALTHZ` reply, which is enough for some 80,000 errors.

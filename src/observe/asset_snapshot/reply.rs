@@ -16,8 +16,9 @@ use super::{
     ReachedLimits, Replica, ReplicaCounts, ReportingServer, Retention, StreamSample, StreamSettings,
     TargetServer, UnlistedStreamHealth,
 };
-use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
+use crate::base::name::{Name, PeerId};
 use crate::base::stamp::parse_wall_ns;
+use crate::base::text::{parser_error, printable, shortened};
 use crate::observe::wire::health::META_GROUP;
 use crate::observe::wire::version::{dates_first_message_itself, undoes_rollups};
 

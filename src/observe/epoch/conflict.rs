@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::ServerKey;
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
+use crate::base::text::join_some;
 use crate::observe::wire::{JetStream, Reply, Server};
 
 /// At most this many server IDs are listed in one conflict.

@@ -14,11 +14,12 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use consumers::ConsumersAhead;
 pub(crate) use continuity::ProcessContinuity;
-pub(crate) use orphans::{OrphanSearch, Orphans};
+pub(crate) use orphans::{OrphanSearch, OrphanedStreams};
 pub(crate) use records::{EmptiedReplica, Hosting, StreamRecords};
 pub(crate) use total::{SurvivorSearch, TotalLoss};
 
-use crate::base::name::{Name, printable};
+use crate::base::name::Name;
+use crate::base::text::printable;
 use crate::observe::asset_snapshot::{AccountNames, AssetKey};
 use crate::observe::replication::{JudgedAsset, ReplicaState, quorum};
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use data_loss::GoneStream;
 
-use super::losses::{EmptiedReplica, OrphanSearch, Orphans, SurvivorSearch};
+use super::losses::{EmptiedReplica, OrphanSearch, OrphanedStreams, SurvivorSearch};
 use super::{
     BROKEN_AFTER, CLOCK_MARGIN, CatchUpBacklog, ConsumersAhead, Inventory, LOSS_SHOWN, MessageLoss,
     Placement, ReplicaHost, StreamRecords,
@@ -419,7 +419,7 @@ impl<'a> InventoryBuilder<'a> {
         }
     }
 
-    fn finish(mut self, later: &AssetSnapshot, orphans: Option<Arc<Orphans>>) -> Inventory {
+    fn finish(mut self, later: &AssetSnapshot, orphans: Option<Arc<OrphanedStreams>>) -> Inventory {
         let has_deleted_all = self.placements.is_empty()
             && self.has_lost_log == Some(false)
             && self.refresh.before.long_meta_log().is_some();

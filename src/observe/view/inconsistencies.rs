@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use super::GroupView;
 use super::remarks::{RemarkKind, RemarkScope, Remarks};
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
 use crate::base::rules::SIZES_DIFFER_MIN;
+use crate::base::text::join_some;
 use crate::observe::epoch::{EpochData, ServerKey};
 use crate::observe::wire::{Advisory, AdvisoryKind};
 

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use super::remarks::{RemarkKind, RemarkScope, Remarks};
 use super::{GroupView, PeerView};
-use crate::base::name::{bytes, printable};
+use crate::base::number::bytes;
 use crate::base::rules::{Rules, STORAGE_BELIEVED_MAX};
 use crate::base::stamp::human_duration;
+use crate::base::text::printable;
 use crate::observe::epoch::EpochData;
 use crate::observe::wire::{Advisory, AdvisoryKind};
 

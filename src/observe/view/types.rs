@@ -10,10 +10,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Load, Streak, TermLength};
-use crate::base::name::{Name, PeerId, printable};
+use crate::base::name::{Name, PeerId};
 use crate::base::rare::{Rare, StaticDefault};
 use crate::base::rules::{HEARD_LATELY, TOGETHER_MAX};
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 use crate::observe::epoch::{Counts, Ended};
 use crate::observe::wire::{AnnouncementKind, JetStream, RejectReason, Row};
 

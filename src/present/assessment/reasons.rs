@@ -1,7 +1,7 @@
 //! Explains to the user why a verdict is unknown.
 
 use crate::base::code;
-use crate::base::name::join_some;
+use crate::base::text::join_some;
 use crate::decide::alert::Alert;
 use crate::decide::check::{Finding, Subject, Verdict, by_group};
 use crate::message::State;

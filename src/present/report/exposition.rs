@@ -10,7 +10,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
-use crate::base::name::printable;
+use crate::base::text::printable;
 
 /// A text format for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

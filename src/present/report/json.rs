@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::base::name::printable;
+use crate::base::text::printable;
 
 /// Serializes `value` as compact or indented JSON, with a trailing newline.
 ///

@@ -7,8 +7,8 @@ use serde::Serialize;
 
 use super::json;
 use super::style::{Style, Tone};
-use crate::base::name::printable;
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 use crate::message::incidents::OtherSender;
 use crate::message::{ActiveAlert, Event, Heartbeat, State, Status};
 use crate::present::text::line::Line;

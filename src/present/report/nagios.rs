@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::words::shown_or;
 use super::{CheckReport, FINDINGS_MAX, GroupNumbers, Report};
-use crate::base::name::{printable, shortened};
+use crate::base::text::{printable, shortened};
 use crate::publish::event::GROUPS_NAMED_MAX;
 
 /// The maximum size of the summary, in bytes. If the per-group performance data exceeds this size, totals are

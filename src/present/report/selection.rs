@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use crate::base::failure::{Failure, FailureKind};
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
+use crate::base::text::join_some;
 use crate::decide::watcher_report::WatcherReport;
 use crate::observe::view::GroupView;
 use crate::pipeline::Step;

@@ -1,7 +1,7 @@
 //! The first line of a report: one short sentence. The findings and their reasons follow below it.
 
 use super::finding::FindingReport;
-use crate::base::name::{printable, shortened};
+use crate::base::text::{printable, shortened};
 use crate::decide::advice::{Caution, may_all_be_disabled};
 use crate::decide::asset_text::counted;
 use crate::decide::check::Verdict;

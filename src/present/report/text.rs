@@ -3,7 +3,8 @@
 use super::style::{Style, Tone};
 use super::{FINDINGS_MAX, FindingReport, Report, Status};
 use crate::base::code;
-use crate::base::name::{NAMES_LISTED_MAX, ShortNames, printable};
+use crate::base::name::ShortNames;
+use crate::base::text::{NAMES_LISTED_MAX, printable};
 use crate::message::Advice;
 use crate::present::text::names::in_explanation;
 use crate::publish::event::runbook_command;

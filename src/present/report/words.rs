@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::style::ago;
-use crate::base::name::{join_some, thousands};
+use crate::base::number::thousands;
+use crate::base::text::join_some;
 use crate::decide::asset_text::counted;
 use crate::decide::check::{Verdict, Witness};
 use crate::message::CauseKind;

@@ -2,7 +2,8 @@
 //! that incident's entry omits the summary.
 
 use super::{Size, since};
-use crate::base::name::{ShortNames, printable};
+use crate::base::name::ShortNames;
+use crate::base::text::printable;
 use crate::decide::asset_text::counted;
 use crate::message::Advice;
 use crate::present::assessment::Status;

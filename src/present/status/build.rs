@@ -4,9 +4,10 @@ use super::{
     EpochStatus, GroupStatus, IncidentStatus, Limits, NOTES_MAX, PeerStatus, PublishingStatus, RecentEvents,
     SystemStatus, Totals, WatcherStatus,
 };
-use crate::base::name::{Name, printable};
+use crate::base::name::Name;
 use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 use crate::decide::alert::{Alert, AlertTable, Identity};
 use crate::decide::asset_text::counted;
 use crate::decide::check::{self, Verdict};

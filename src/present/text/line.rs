@@ -1,7 +1,7 @@
 //! A line of the screen, made of coloured spans of text.
 
 use super::style::{Style, Tone, width, wrapped};
-use crate::base::name::printable;
+use crate::base::text::printable;
 
 /// A part of a line that has a single colour.
 #[derive(Clone, Debug, PartialEq, Eq)]

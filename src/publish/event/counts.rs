@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::base::code;
-use crate::base::name::{join_some, thousands};
+use crate::base::number::thousands;
+use crate::base::text::join_some;
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, Finding, Impact};
 use crate::observe::view::{Answer, EpochFacts, GroupView, PeerView};

@@ -3,8 +3,9 @@
 
 use super::counts::{PeerCounts, peers_in_summary, peers_responding};
 use crate::base::code;
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
 use crate::base::stamp::{Stamp, human_duration};
+use crate::base::text::join_some;
 use crate::decide::advice::Caution;
 use crate::decide::alert::Alert;
 use crate::decide::check::attribution::Attribution;

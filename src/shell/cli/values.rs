@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::base::duration::parse_duration;
-use crate::base::name::is_subject;
+use crate::base::subject::is_subject;
 
 pub(crate) fn between(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
     let duration = parse_duration(text)

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::base::failure::{Failure, FailureKind};
-use crate::base::name::printable;
+use crate::base::text::printable;
 use crate::present::runbook::{self, RunbookEntry, entries};
 use crate::shell::terminal::report::Out;
 

@@ -3,7 +3,7 @@
 use super::Invocation;
 use super::runtime::{block_on, stop_signal};
 use crate::base::failure::{Failure, FailureKind};
-use crate::forward::answer::Meaning;
+use crate::forward::response::Meaning;
 use crate::shell::forward::{self, ForwardArgs};
 use crate::shell::nats::config::Env;
 use crate::shell::terminal::report::{self, Out};

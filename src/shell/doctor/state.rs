@@ -1,6 +1,6 @@
 //! Checks whether the state file can be used.
 
-use crate::base::name::printable;
+use crate::base::text::printable;
 use crate::doctor::{Item, Outcome};
 use crate::shell::files::state_file::{StateLocation, Usable, usable};
 

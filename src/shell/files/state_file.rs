@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::base::failure::{Failure, FailureKind, reason};
-use crate::base::name::{base62, parser_error, printable};
+use crate::base::name::base62;
+use crate::base::text::{parser_error, printable};
 use crate::forward::SavedForward;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};

@@ -13,10 +13,11 @@ use url::{Host, Url};
 
 use super::format::BodyFormat;
 use crate::base::failure::{Failure, FailureKind};
-use crate::base::name::{base62, printable, shortened};
+use crate::base::name::base62;
 use crate::base::stamp::Stamp;
+use crate::base::text::{printable, shortened};
 use crate::forward::Post;
-use crate::forward::answer::Answer;
+use crate::forward::response::HttpResponse;
 use crate::shell::nats::config::{Env, Secret, resolve_secret};
 use crate::shell::nats::connect::{authorities, public_authorities, tls_config_builder};
 use crate::shell::text_file;
@@ -52,7 +53,7 @@ pub(super) struct Endpoint {
 }
 
 pub(super) struct PostResult {
-    pub(super) answer: Answer,
+    pub(super) answer: HttpResponse,
     /// The receiver's time from its `Date` header, in nanoseconds since 1970.
     pub(super) clock_ns: Option<i64>,
     response: Option<Response>,
@@ -179,11 +180,11 @@ impl HttpReceiver {
     pub(super) async fn post(&self, post: &Post, is_already_over: bool, now: Stamp) -> PostResult {
         let without_response = |answer| PostResult { answer, clock_ns: None, response: None };
         let Some(body) = self.format.body(post, is_already_over) else {
-            return without_response(Answer::Status { code: 204, retry_after: None });
+            return without_response(HttpResponse::Status { code: 204, retry_after: None });
         };
         let response = match self.send(post.key.as_deref(), is_already_over, body).await {
             Ok(response) => response,
-            Err(why) => return without_response(Answer::None(why)),
+            Err(why) => return without_response(HttpResponse::None(why)),
         };
         let header = |name: HeaderName| Some(response.headers().get(name)?.to_str().ok()?.trim());
         let clock_ns = header(DATE).and_then(date_ns);
@@ -196,7 +197,7 @@ impl HttpReceiver {
         let reset = header(HeaderName::from_static("x-ratelimit-reset-after"))
             .and_then(|value| Duration::try_from_secs_f64(value.parse::<f64>().ok()?.ceil()).ok());
         let retry_after = retry_after.map(|asked| reset.map_or(asked, |reset| reset.as_secs().min(asked)));
-        let answer = Answer::Status { code: response.status().as_u16(), retry_after };
+        let answer = HttpResponse::Status { code: response.status().as_u16(), retry_after };
         PostResult { answer, clock_ns, response: Some(response) }
     }
 
@@ -334,7 +335,7 @@ mod tests {
 
     /// Posts to a mock server that responds with `first`, and then repeats `rest` until the client
     /// disconnects.
-    async fn post_to_mock(first: &'static str, rest: &'static str) -> Answer {
+    async fn post_to_mock(first: &'static str, rest: &'static str) -> HttpResponse {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = format!("http://{}/secret", listener.local_addr().expect("its address"));
         tokio::spawn(async move {
@@ -394,18 +395,18 @@ mod tests {
             ("HTTP/1.1 429 X\r\nRetry-After: 1337\r\nX-RateLimit-Reset-After: 1.337\r\n\r\n", Some(2)),
             ("HTTP/1.1 429 X\r\nRetry-After: soon\r\n\r\n", None),
         ] {
-            assert_eq!(post_to_mock(head, "").await, Answer::Status { code: 429, retry_after });
+            assert_eq!(post_to_mock(head, "").await, HttpResponse::Status { code: 429, retry_after });
         }
     }
 
     #[tokio::test]
     async fn endless_response_does_not_hang() {
-        let accepted = Answer::Status { code: 200, retry_after: None };
+        let accepted = HttpResponse::Status { code: 200, retry_after: None };
         assert_eq!(post_to_mock("HTTP/1.1 200 OK\r\n\r\n", "body").await, accepted, "only the head matters");
         assert_eq!(post_to_mock("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\n\r\n", "").await, accepted);
         for rest in ["HTTP/1.1 100 Continue\r\n\r\n", "X-Header: 1\r\n", "\0"] {
             let answer = post_to_mock("HTTP/1.1 102 Processing\r\n", rest).await;
-            let Answer::None(why) = answer else { panic!("{rest:?}: {answer:?}") };
+            let HttpResponse::None(why) = answer else { panic!("{rest:?}: {answer:?}") };
             assert!(why.starts_with("connection closed"), "{rest:?}: {why}");
         }
     }

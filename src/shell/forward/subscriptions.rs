@@ -8,8 +8,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::base::failure::Failure;
-use crate::base::name::printable;
 use crate::base::rejection::Rejection;
+use crate::base::text::printable;
 use crate::doctor::forwarders;
 use crate::doctor::rights::SHIPPED_INBOX;
 use crate::forward::{self, Forward};
@@ -142,7 +142,7 @@ impl Subscriptions {
         match input {
             FeedMessage::Link(event) => {
                 let (alerts, heartbeats) = subjects(&self.prefix);
-                handle_denied_subscription(&event, &alerts, &heartbeats, &mut forward.deaf)?;
+                handle_denied_subscription(&event, &alerts, &heartbeats, &mut forward.are_heartbeats_denied)?;
                 status_after(&event).into_iter().for_each(|link| forward.set_connection_status(link, now));
                 is_behind = self.handle_connection_event(&event).await?;
             }

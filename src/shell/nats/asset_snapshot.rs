@@ -21,7 +21,8 @@ use tokio::time::{sleep, timeout};
 use super::collect::PING_JSZ;
 use super::connect::{Link, LinkEvent};
 use super::request::{first_reply, reply_from, run_blocking};
-use crate::base::name::{Name, bytes};
+use crate::base::name::Name;
+use crate::base::number::bytes;
 use crate::decide::diagnosis::Question;
 use crate::observe::asset_snapshot::{
     ApiReply, AssetKey, AssetListReply, AssetSnapshot, Gateways, ListDetail, RaftzSupport, Sample,

@@ -24,7 +24,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::base::extended::Extended;
-use crate::base::name::{elided, printable, subject_token};
+use crate::base::name::elided;
+use crate::base::subject::subject_token;
+use crate::base::text::printable;
 use crate::publish::replicated_state::NAME_MAX;
 use crate::shell::clock::Clock;
 use crate::watcher::daemon::Wake;

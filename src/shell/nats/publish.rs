@@ -24,8 +24,8 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout, timeout_at};
 use tracing::{Instrument, Span};
 
-use crate::base::name::printable;
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 use crate::message::Heartbeat;
 use crate::publish::event::Outgoing;
 use crate::publish::outbox::Dispatched;

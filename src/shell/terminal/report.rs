@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tracing_subscriber::EnvFilter;
 
 use crate::base::failure::{Failure, FailureKind};
-use crate::base::name::printable;
+use crate::base::text::printable;
 use crate::present::text::style::{Style, wrapped};
 use crate::shell::atomic_file::{file_at, replace};
 use crate::shell::cli::{ColorWhen, LineFormat, OutputFlags};

@@ -11,8 +11,8 @@ use serde_json::value::RawValue;
 
 use super::{AuxState, Effect, Phase, SHUTDOWN_MAX};
 use crate::base::log::Line;
-use crate::base::name::parser_error;
 use crate::base::stamp::Stamp;
+use crate::base::text::parser_error;
 use crate::watcher::election::{AUX_STATE_BYTES_MAX, AuxStates, Election};
 
 /// The content of each auxiliary file (inventory, incident history, restart records) at startup; `None` if

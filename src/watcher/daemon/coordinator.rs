@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::effect::LinkNews;
 use crate::base::log::Line;
-use crate::base::name::printable;
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 use crate::pipeline::Pipeline;
 use crate::publish::outbox::Outbox;
 use crate::publish::replicated_state::ReplicatedState;

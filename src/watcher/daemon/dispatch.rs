@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::effect::{AlertLink, DeliveryReport, Effect, LinkNews, Order, Published, Stored};
 use crate::base::log::Line;
-use crate::base::name::printable;
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 use crate::message::Heartbeat;
 use crate::publish::event::{Fit, Outgoing, fit_heartbeat, fit_to, header_bytes};
 use crate::publish::outbox::{Dispatched, Outbox};
@@ -70,7 +70,7 @@ impl PublishPermission {
 
 /// The outbox, and the state of the connection that its events go over.
 #[derive(Clone, Debug)]
-pub(crate) struct Dispatcher {
+pub(crate) struct OutboxSender {
     /// The events that wait for delivery.
     pub(crate) outbox: Outbox,
     mode: Mode,
@@ -97,8 +97,8 @@ pub(crate) struct Dispatcher {
     pub(super) shortened: u64,
 }
 
-impl Dispatcher {
-    /// Creates a dispatcher with an empty outbox. `shared`: alerts go over the polling connection.
+impl OutboxSender {
+    /// Creates a sender with an empty outbox. `shared`: alerts go over the polling connection.
     pub(crate) fn new(mode: Mode, shared: bool, prefix: &str) -> Self {
         Self {
             outbox: Outbox::new(OUTBOX_MAX),
@@ -425,11 +425,11 @@ mod tests {
         Outgoing { subject: "metawatch.alert.x".to_owned(), headers: Vec::new(), event }
     }
 
-    /// Advances the dispatcher to `now`. For each event that it then sends to JetStream, returns the position
+    /// Advances the sender to `now`. For each event that it then sends to JetStream, returns the position
     /// of that event in the outbox.
-    fn stored(dispatcher: &mut Dispatcher, now: Stamp) -> Vec<u64> {
+    fn stored(sender: &mut OutboxSender, now: Stamp) -> Vec<u64> {
         let mut effects = Vec::new();
-        dispatcher.advance(now, &mut effects);
+        sender.advance(now, &mut effects);
         let place = |effect: &Effect| {
             if let Effect::Deliver(Order::Store { event, .. }) = effect { Some(event.place) } else { None }
         };
@@ -441,22 +441,22 @@ mod tests {
     #[test]
     fn retries_one_event_after_permission_error() {
         let at = |seconds: i64| Stamp::new(seconds * 1_000_000_000, 0);
-        let (mut dispatcher, mut lines) = (Dispatcher::new(Mode::JetStream, false, "metawatch"), Vec::new());
+        let (mut sender, mut lines) = (OutboxSender::new(Mode::JetStream, false, "metawatch"), Vec::new());
         let connection = AlertLink { generation: 1, up: true, max_payload: 1 << 20 };
-        dispatcher.receive(DeliveryReport::Link(connection), at(0), &mut lines);
-        (0..9).for_each(|incident| dispatcher.enqueue(outgoing(incident), at(0)));
-        dispatcher.outbox.release(u64::MAX);
+        sender.receive(DeliveryReport::Link(connection), at(0), &mut lines);
+        (0..9).for_each(|incident| sender.enqueue(outgoing(incident), at(0)));
+        sender.outbox.release(u64::MAX);
         for (begin, left) in [(0, 9), (100, 8)] {
-            assert_eq!(stored(&mut dispatcher, at(begin)).len(), left);
+            assert_eq!(stored(&mut sender, at(begin)).len(), left);
             let refused = DeliveryReport::Refused { subject: "metawatch.alert.x".to_owned() };
-            dispatcher.receive(refused, at(begin), &mut lines);
-            assert!(stored(&mut dispatcher, at(begin + 59)).is_empty());
-            let tried = stored(&mut dispatcher, at(begin + 60));
+            sender.receive(refused, at(begin), &mut lines);
+            assert!(stored(&mut sender, at(begin + 59)).is_empty());
+            let tried = stored(&mut sender, at(begin + 60));
             assert_eq!(tried.len(), 1);
-            assert!(dispatcher.is_refused(at(begin + 60)) && !dispatcher.is_refused(at(begin + 600)));
+            assert!(sender.is_refused(at(begin + 60)) && !sender.is_refused(at(begin + 600)));
             let done = DeliveryReport::Stored { place: tried[0], generation: 1, outcome: Stored::Done };
-            dispatcher.receive(done, at(begin + 60), &mut lines);
-            assert!(!dispatcher.is_refused(at(begin + 60)));
+            sender.receive(done, at(begin + 60), &mut lines);
+            assert!(!sender.is_refused(at(begin + 60)));
         }
         assert_eq!(lines.len(), 2, "each refusal is told: {lines:?}");
     }

@@ -167,7 +167,7 @@ impl Daemon {
             role: self.role().as_str(),
             watchers: self.coordinator.election.watchers(),
             prefix: self.pipeline.settings().prefix.clone(),
-            connected: self.dispatcher.connection.up,
+            connected: self.sender.connection.up,
             sent: outbox.delivered(),
             waiting: outbox.waiting() as u64,
             lost: outbox.dropped(),

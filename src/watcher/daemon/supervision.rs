@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-use crate::base::name::printable;
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 
 /// How often a watcher that is not ready yet extends systemd's startup timeout.
 const START_REPORTED_EVERY: Duration = Duration::from_secs(5);

@@ -2,8 +2,10 @@
 
 use super::samples::{self, SECOND};
 use super::{Target, assets};
-use crate::base::name::{Name, PeerId, is_subject, printable, subject_token};
+use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::base::subject::{is_subject, subject_token};
+use crate::base::text::printable;
 use crate::input::recording::{RecordingClock, items};
 use crate::message::incidents::Incidents;
 use crate::observe::view::HistoryTimes;

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::node::stamp;
 use super::story::Story;
-use crate::forward::answer::Answer;
+use crate::forward::response::HttpResponse;
 use crate::forward::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SavedForward};
 use crate::message::Heartbeat;
 use crate::publish::event::Outgoing;
@@ -110,10 +110,10 @@ impl Story {
             forward.handle_timeout(now);
             while let Some(post) = forward.poll_post(now) {
                 self.digest.add_post(self.now, &post);
-                let (receiver, mut answer) = (post.receiver, Answer::None("timed out".to_owned()));
+                let (receiver, mut answer) = (post.receiver, HttpResponse::None("timed out".to_owned()));
                 if *reaches_pagers {
                     self.pagers.receive(post, forward.is_already_over(receiver), self.now);
-                    answer = Answer::Status { code: 200, retry_after: None };
+                    answer = HttpResponse::Status { code: 200, retry_after: None };
                 }
                 forward.handle_response(receiver, &answer, now);
             }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use super::examine::{ExaminedPeer, denies_following_leader, write_error};
 use super::facts::Fact::*;
-use crate::base::name::{Name, join_some, printable};
+use crate::base::name::Name;
 use crate::base::rules::STANDING_EPOCHS_MIN;
 use crate::base::stamp::{Stamp, human_duration};
+use crate::base::text::{join_some, printable};
 use crate::decide::check::unreachable;
 use crate::observe::view::{Answer, Contact, MESH_MAX, PeerView, Route};
 use crate::observe::wire::AnnouncementKind;

@@ -9,8 +9,9 @@
 use std::time::Duration;
 
 use super::{Explanation, is_alive};
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
 use crate::base::stamp::human_duration;
+use crate::base::text::join_some;
 use crate::decide::check::Context;
 use crate::decide::check::attribution::{Attribution, NAMED_MAX};
 use crate::decide::check::clusters::{self, has_announced_stop, is_lost_to_leader};

@@ -21,7 +21,7 @@ use crate::observe::replication::{JudgedAsset, ReplicaState, quorum};
 
 /// The streams from before a restart that the meta group may no longer know.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Orphans {
+pub(crate) struct OrphanedStreams {
     /// The last known time before the restart. A stream that was created later says nothing about the old log.
     restart_ns: i64,
     /// When a replicated stream was last seen without its Raft nodes.
@@ -36,7 +36,7 @@ pub(crate) struct Orphans {
     pub(crate) is_partial: bool,
 }
 
-impl Orphans {
+impl OrphanedStreams {
     pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = AssetKey> {
         let streams = self.streams.iter().cloned();
         streams.map(|(account, stream)| AssetKey { account, stream, consumer: None })
@@ -47,7 +47,7 @@ impl Orphans {
 #[derive(Default)]
 pub(crate) struct OrphanSearch {
     restart_ns: i64,
-    before: Option<Orphans>,
+    before: Option<OrphanedStreams>,
     /// The replicated streams from before the restart, with and without a quorum of Raft nodes.
     running: BTreeSet<AssetKey>,
     orphaned: BTreeSet<AssetKey>,
@@ -67,7 +67,7 @@ fn entry(key: &AssetKey) -> (Arc<str>, Arc<str>) {
 impl OrphanSearch {
     /// `last_seen_ns` is when the servers of the last inventory were last seen. `lost_log_ns` is when the old meta log
     /// was, if this refresh has found that it went backwards.
-    pub(crate) fn new(before: Option<Orphans>, last_seen_ns: i64, lost_log_ns: Option<i64>) -> Self {
+    pub(crate) fn new(before: Option<OrphanedStreams>, last_seen_ns: i64, lost_log_ns: Option<i64>) -> Self {
         let restart_ns = before.as_ref().map_or(last_seen_ns, |it| it.restart_ns);
         Self {
             restart_ns: lost_log_ns.map_or(restart_ns, |ns| restart_ns.min(ns)),
@@ -113,7 +113,8 @@ impl OrphanSearch {
     /// Whether a supposed orphan has its Raft nodes back. Other streams prove nothing, because a new one can look
     /// old: the time of the restart is only an estimate, by the watcher's clock.
     pub(crate) fn has_log_survived(&self) -> bool {
-        let is_back = |before: &Orphans| self.running.iter().any(|key| before.streams.contains(&entry(key)));
+        let is_back =
+            |before: &OrphanedStreams| self.running.iter().any(|key| before.streams.contains(&entry(key)));
         self.before.as_ref().is_some_and(|before| before.is_partial || is_back(before))
             || (self.is_proven() && self.newest_assigned_ns.is_some())
     }
@@ -140,7 +141,7 @@ impl OrphanSearch {
         [earlier, mut current]: [BTreeSet<AssetKey>; 2],
         known: &StreamRecords,
         now_ns: i64,
-    ) -> (Option<Orphans>, BTreeSet<AssetKey>) {
+    ) -> (Option<OrphanedStreams>, BTreeSet<AssetKey>) {
         let is_tracked = |key: &AssetKey| match &self.before {
             _ if self.has_new_proof => known.created_ns(key) <= Some(self.restart_ns),
             Some(before) => before.streams.contains(&entry(key)),
@@ -167,7 +168,7 @@ impl OrphanSearch {
         let (kept, gone): (BTreeSet<_>, BTreeSet<_>) =
             tracked.into_iter().partition(|key| current.contains(key));
         let streams: BTreeSet<_> = kept.difference(&self.running).map(entry).collect();
-        let remaining = (!streams.is_empty()).then(|| Orphans {
+        let remaining = (!streams.is_empty()).then(|| OrphanedStreams {
             restart_ns: self.restart_ns,
             seen_ns,
             streams,

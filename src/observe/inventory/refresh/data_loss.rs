@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::{InventoryBuilder, InventoryRefresh};
 use crate::base::name::{Name, PeerId};
 use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, TargetServer};
-use crate::observe::inventory::losses::{Hosting, Orphans};
+use crate::observe::inventory::losses::{Hosting, OrphanedStreams};
 use crate::observe::inventory::{Inventory, LostStream, Placement, ProcessContinuity, TotalLoss};
 use crate::observe::replication::JudgedAsset;
 use crate::observe::wire::version::{deletes_redeclared_streams, healthz_can_deadlock};
@@ -81,7 +81,7 @@ impl InventoryBuilder<'_> {
     }
 
     /// Records the orphans that are gone as lost, and returns the others.
-    pub(super) fn record_deleted_orphans(&mut self) -> Option<Orphans> {
+    pub(super) fn record_deleted_orphans(&mut self) -> Option<OrphanedStreams> {
         let Inventory { placements, accounts, records, .. } = &self.refresh.before;
         // Servers that came back without any stream have no orphans, and META_105 reports them.
         let has_lost_streams = self.has_lost_log == Some(true) && !placements.is_empty();

@@ -9,8 +9,9 @@ use std::collections::BTreeSet;
 use super::saved::SavedGroup;
 use super::{GROUPS_MAX, GroupHistory, History};
 use crate::base::log::Line;
-use crate::base::name::{Name, join_some};
+use crate::base::name::Name;
 use crate::base::stamp::Stamp;
+use crate::base::text::join_some;
 use crate::observe::epoch::EpochData;
 
 #[derive(Clone, Debug, Default)]

@@ -8,7 +8,7 @@ use zip::ZipArchive;
 
 use super::check_ratio;
 use crate::base::failure::{Failure, FailureKind};
-use crate::base::name::printable;
+use crate::base::text::printable;
 use crate::input::reader::unreadable;
 use crate::input::values::{VALUE_BYTES_MAX, without_accounts};
 use crate::observe::epoch::BYTES_MAX;

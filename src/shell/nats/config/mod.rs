@@ -29,7 +29,7 @@ pub(crate) use shown::shown_path;
 
 use crate::base::duration::parse_duration;
 use crate::base::failure::Failure;
-use crate::base::name::is_subject;
+use crate::base::subject::is_subject;
 use crate::doctor::Connection;
 use crate::doctor::rights::SHIPPED_INBOX;
 use auth::{AUTH_SETTINGS, AlternativeAuth};

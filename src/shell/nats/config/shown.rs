@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::base::name::printable;
+use crate::base::text::printable;
 
 const EXTENSIONS: [&str; 11] =
     ["creds", "nk", "nkey", "seed", "jwt", "pem", "key", "crt", "cer", "json", "txt"];

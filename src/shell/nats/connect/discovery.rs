@@ -23,7 +23,7 @@ use tokio_rustls::TlsConnector;
 use super::advertised::InfoSource;
 use super::credential_source::CredentialSource;
 use super::tls_policy::TlsPolicy;
-use crate::base::name::printable;
+use crate::base::text::printable;
 use crate::shell::nats::config::ConnectConfig;
 
 /// The longest line that is read: an `INFO` with thousands of addresses.

@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 use super::FailoverHandle;
 use super::advertised::{self, InfoSource};
 use super::lookup::{are_several_hosts, look_up};
-use crate::base::name::printable;
+use crate::base::text::printable;
 use crate::doctor::{Item, Outcome};
 use crate::observe::wire::version::sends_info_after_connect;
 

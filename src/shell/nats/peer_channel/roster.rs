@@ -13,8 +13,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
+use crate::base::text::shortened;
 use crate::present::status::ListedWatcher;
 use crate::present::status_document::RelayedStatus;
 use crate::shell::clock::Clock;

@@ -16,8 +16,8 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::ReplyPolicy;
-use crate::base::name::printable;
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 use crate::message::Monitor;
 use crate::shell::clock::Clock;
 

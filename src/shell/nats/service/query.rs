@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::micro::ServiceError;
 use super::{service_error, to_json};
-use crate::base::name::shortened;
+use crate::base::text::shortened;
 use crate::decide::impact::{AssetFilter, AssetReports};
 use crate::decide::stop_gate::StopRequest;
 use crate::observe::view::ClusterView;

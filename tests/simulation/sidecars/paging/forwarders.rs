@@ -8,7 +8,7 @@ use super::network::{Connection, ConnectionChange, HostView, Message};
 use super::receivers::{Receiver, Request};
 use super::site::{Site, TICK};
 use crate::base::stamp::Stamp;
-use crate::forward::answer::Answer;
+use crate::forward::response::HttpResponse;
 use crate::forward::{ConnectionStatus, Forward, ForwardRules};
 use crate::simulation::digest::payload;
 
@@ -106,7 +106,7 @@ impl Site {
             let Some(answer) = self.answer(open) else { return true };
             let number = open.request.post.receiver;
             process.forward.handle_response(number, &answer, now);
-            if let Answer::Status { .. } = answer {
+            if let HttpResponse::Status { .. } = answer {
                 // Give the forwarder the receiver's clock in whole seconds, as an HTTP `Date` header would.
                 let clock_ns = stamp(self.story.now, 0).wall_ns();
                 process.forward.set_clock(number, clock_ns - clock_ns % 1_000_000_000, now);
@@ -117,9 +117,9 @@ impl Site {
     }
 
     /// Returns the receiver's response, or `None` while the post is still in flight.
-    fn answer(&mut self, OpenPost { request, began }: &OpenPost) -> Option<Answer> {
+    fn answer(&mut self, OpenPost { request, began }: &OpenPost) -> Option<HttpResponse> {
         let (host, receiver, waited) = (request.host, request.receiver(), self.story.now - began);
-        let failed = |why: &str| Answer::None(why.to_owned());
+        let failed = |why: &str| HttpResponse::None(why.to_owned());
         let answer = if waited >= CONNECT_MAX {
             failed("timed out")
         } else if !SYN_SENT_AFTER.contains(&waited) || self.drops_packets(host, receiver) {
@@ -128,18 +128,18 @@ impl Site {
             failed("connection refused")
         } else if let Some(status) = self.pending_failures.remove(&(host, receiver)) {
             self.judge.record_failed_post(host, receiver);
-            status.map_or_else(|| failed("closed"), |code| Answer::Status { code, retry_after: None })
+            status.map_or_else(|| failed("closed"), |code| HttpResponse::Status { code, retry_after: None })
         } else if receiver == Receiver::PagerDuty && !self.receivers.is_within_rate_limit(self.story.now) {
             // Unlike other failed posts, a 429 doesn't extend the deadline for paging, because the forwarders
             // caused it by posting too often.
-            Answer::Status { code: 429, retry_after: None }
+            HttpResponse::Status { code: 429, retry_after: None }
         } else {
             self.judge.record_accepted_post(receiver, began - TICK);
             let changes = self.receivers.handle(request, self.story.now);
             changes
                 .into_iter()
                 .for_each(|it| self.note(format!("forwarder {} to {receiver:?}: {it}", host + 1)));
-            return Some(Answer::Status { code: 200, retry_after: None });
+            return Some(HttpResponse::Status { code: 200, retry_after: None });
         };
         self.note(format!("forwarder {} to {receiver:?}: {}", host + 1, answer.in_words().0));
         Some(answer)

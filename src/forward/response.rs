@@ -15,7 +15,7 @@ pub(super) const REJECTED_WARNING_RETRY: Duration = Duration::from_secs(300);
 
 /// A receiver's response to a post, or the reason why there was none.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum HttpResponse {
     /// The receiver responded with an HTTP status.
     Status {
         /// The status code.
@@ -41,7 +41,7 @@ pub(crate) enum Meaning {
     Misdirected,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Classifies the response. Redirects are not followed, because the user has not configured their target.
     pub(crate) fn meaning(&self) -> Meaning {
         match self {

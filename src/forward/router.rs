@@ -8,14 +8,14 @@ use super::notification::{Batch, Notification, lost_quorum, parse_time_or_now};
 use super::orphans;
 use super::receiver::Receiver;
 use super::resolutions::{Coverage, DeferredResolutions};
-use super::systems::{SystemId, Systems};
+use super::systems::{SystemKey, Systems};
 use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 use crate::message::{ActiveAlert, Heartbeat, State};
 
 /// The notifications that are on their way, the alerts that they have opened, and the receivers.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Dispatcher {
+pub(super) struct NotificationRouter {
     pub(super) only_firing: bool,
     pub(super) held: HeldNotifications,
     pub(super) deferred: DeferredResolutions,
@@ -25,7 +25,7 @@ pub(super) struct Dispatcher {
     pub(super) revision: u64,
 }
 
-impl Dispatcher {
+impl NotificationRouter {
     fn coverage(&self) -> Coverage<'_> {
         Coverage { alerts: &self.alerts, held: &self.held, deferred: &self.deferred }
     }
@@ -265,7 +265,7 @@ impl Dispatcher {
     /// Resolves the open alerts of an unmonitored system at every receiver, except for `MetawatchQuiet`. If a
     /// cluster is decommissioned together with its watchers, no resolution is ever published, so its pages
     /// would otherwise stay open forever.
-    pub(super) fn expire(&mut self, system: &SystemId, systems: &mut Systems, now: Stamp) -> Vec<Line> {
+    pub(super) fn expire(&mut self, system: &SystemKey, systems: &mut Systems, now: Stamp) -> Vec<Line> {
         let open = self.alerts.open_incidents().iter();
         let over = open.filter(|(_, open)| open.system == *system && !open.identity.is_quiet());
         let over: Vec<String> = over.map(|(incident, _)| incident.clone()).collect();
