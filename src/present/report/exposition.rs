@@ -4,8 +4,8 @@
 //! with its peer or group. Both formats contain the same samples
 //! (prometheus.io/docs/instrumenting/exposition_formats, the OpenMetrics specification 1.0.0).
 //!
-//! The `prometheus-client` crate (0.25) can't replace this. Its only text format is OpenMetrics, whose `info`
-//! type the Prometheus format rejects, and it has no summaries and doesn't escape label values.
+//! The `prometheus-client` crate (0.26) can't replace this, because it has no summaries, and the type of a
+//! documented metric must not change.
 
 use std::borrow::Cow;
 use std::fmt::Display;

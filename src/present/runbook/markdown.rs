@@ -1,4 +1,6 @@
-//! Renders the small subset of Markdown that the runbook uses as text for a terminal.
+//! Renders the Markdown of the runbook as text for a terminal.
+
+use pulldown_cmark::{Event, Parser, Tag, TagEnd};
 
 use crate::present::text::style::{Style, Tone, wrapped};
 
@@ -9,36 +11,46 @@ const UNBROKEN: &str = "\u{a0}";
 const BOLD: &str = "\u{2060}";
 const MARGIN: usize = 2;
 
-/// Wraps paragraphs and list items, each of which is one line of Markdown. Code blocks are never wrapped, so
-/// that they can be copied. `link` turns the text and target of a link into plain text.
-pub(super) fn render(
-    markdown: &str,
-    style: Style,
-    columns: usize,
-    link: impl Fn(&str, &str) -> String,
-) -> String {
-    let mut text = String::new();
-    let mut is_code = false;
-    for line in markdown.trim().lines() {
-        let content = line.trim_start();
-        if content.starts_with("```") {
-            is_code = !is_code;
-        } else if content.is_empty() {
-            text.push('\n');
-        } else if is_code {
-            text += &format!("{:MARGIN$}  {line}\n", "");
-        } else {
-            let (marker, words) = content.split_at(list_marker_len(content));
-            let indent = MARGIN + line.len() - content.len() + marker.len();
-            let words = with_unbroken_commands(&replace_links(words, &link).replace("**", BOLD));
-            let mut is_bold = false;
-            for (at, row) in wrapped(&words, columns.saturating_sub(indent)).iter().enumerate() {
-                let marker = if at == 0 { marker } else { "" };
-                text += &format!(
-                    "{marker:>indent$}{}\n",
-                    painted(&row.replace(UNBROKEN, " "), style, &mut is_bold)
-                );
+/// Wraps paragraphs and list items. Code blocks are never wrapped, so that they can be copied. `link` turns the text
+/// and target of a link into plain text.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the runbook uses no other markup")]
+pub(super) fn render(markdown: &str, style: Style, columns: usize, link: impl Fn(&str, &str) -> String) -> String {
+    let (mut text, mut words, mut marker) = (String::new(), String::new(), "");
+    let (mut indent, mut is_code, mut open_link) = (MARGIN, false, None);
+    let markdown = markdown.trim();
+    for (event, range) in Parser::new(markdown).into_offset_iter() {
+        match event {
+            Event::Text(code) if is_code => {
+                let indented = |line: &str| format!("{:1$}{line}", "", if line == "\n" { 0 } else { indent + 2 });
+                text.extend(code.split_inclusive('\n').map(indented));
             }
+            Event::Text(plain) => words += &plain,
+            Event::Code(code) => words += &format!("`{}`", code.replace(' ', UNBROKEN)),
+            Event::Start(Tag::Strong) | Event::End(TagEnd::Strong) => words += BOLD,
+            Event::Start(Tag::Emphasis) | Event::End(TagEnd::Emphasis) => words.push('*'),
+            Event::Start(Tag::Link { dest_url, .. }) => open_link = Some((words.len(), dest_url)),
+            Event::End(TagEnd::Link) if let Some((start, target)) = open_link.take() => {
+                words.replace_range(start.., &link(&words[start..], &target));
+            }
+            Event::Start(_) | Event::End(_) | Event::SoftBreak => {
+                let mut is_bold = false;
+                for row in wrapped(&std::mem::take(&mut words), columns.saturating_sub(indent)).iter().filter(|row| !row.is_empty()) {
+                    let row = painted(&row.replace(UNBROKEN, " "), style, &mut is_bold);
+                    text += &format!("{:>indent$}{row}\n", std::mem::take(&mut marker));
+                }
+                // A block keeps the indentation, the list marker and the empty line that it has in the source.
+                is_code = false;
+                let Event::Start(tag @ (Tag::Paragraph | Tag::Item | Tag::CodeBlock(_))) = event else { continue };
+                let (before, block) = markdown.split_at(range.end - markdown[range].trim_start().len());
+                text.extend(before.trim_end_matches(' ').ends_with("\n\n").then_some('\n'));
+                indent = MARGIN + before.rsplit('\n').next().map_or(0, str::len);
+                is_code = matches!(tag, Tag::CodeBlock(_));
+                if tag == Tag::Item {
+                    marker = block.split_inclusive(' ').next().unwrap_or_default();
+                    indent += marker.len();
+                }
+            }
+            _ => words += &markdown[range],
         }
     }
     text
@@ -57,33 +69,6 @@ fn painted(row: &str, style: Style, is_bold: &mut bool) -> String {
 pub(super) fn anchor(heading: &str) -> String {
     let kept: String = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).collect();
     kept.trim().to_lowercase().replace(' ', "-")
-}
-
-/// Returns the length of a leading `- ` or `12. `, or 0 if the line is not a list item.
-fn list_marker_len(line: &str) -> usize {
-    let Some((first, _)) = line.split_once(' ') else { return 0 };
-    let is_number = first.strip_suffix('.').is_some_and(|digits| digits.parse::<u8>().is_ok());
-    if first == "-" || is_number { first.len() + 1 } else { 0 }
-}
-
-fn replace_links(mut rest: &str, link: impl Fn(&str, &str) -> String) -> String {
-    let mut text = String::new();
-    while let Some((head, tail)) = rest.split_once("](")
-        && let Some((before, words)) = head.rsplit_once('[')
-        && let Some((target, after)) = tail.split_once(')')
-    {
-        text += before;
-        text += &link(words, target);
-        rest = after;
-    }
-    text + rest
-}
-
-fn with_unbroken_commands(words: &str) -> String {
-    let pieces = words.split('`').enumerate();
-    let kept =
-        pieces.map(|(at, piece)| if at % 2 == 1 { piece.replace(' ', UNBROKEN) } else { piece.to_owned() });
-    kept.collect::<Vec<_>>().join("`")
 }
 
 #[cfg(test)]
