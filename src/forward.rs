@@ -111,7 +111,7 @@ use systems::{SystemKey, Systems};
 const ALERTS_MAX: usize = 1_000;
 /// How often an open page is triggered again at PagerDuty. PagerDuty discards events during a maintenance
 /// window, and another forwarder can resolve a page by mistake.
-const RETRIGGER_INTERVAL: Duration = Duration::from_secs(60);
+const RETRIGGER_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The kind of a receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

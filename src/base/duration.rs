@@ -6,7 +6,7 @@ use humantime::DurationError;
 
 /// About 10,000 years. Longer durations are shortened to this, so that adding to them or multiplying them
 /// can't overflow.
-const LONGEST: Duration = Duration::from_secs(10_000 * 365 * 86_400);
+const LONGEST: Duration = Duration::from_hours(87600000);
 
 /// Parses a duration in humantime's syntax.
 #[expect(clippy::disallowed_methods, reason = "this is the checked wrapper")]
@@ -49,8 +49,8 @@ mod tests {
     #[test]
     fn long_numbers_are_accepted() {
         for (text, expected) in [
-            ("86400000000000ns", Duration::from_secs(86_400)),
-            ("1h 86400000000000ns", Duration::from_secs(90_000)),
+            ("86400000000000ns", Duration::from_hours(24)),
+            ("1h 86400000000000ns", Duration::from_hours(25)),
             ("2562047h47m16.854775807s", Duration::from_nanos(i64::MAX.unsigned_abs())),
             ("18446744073709551615s", LONGEST),
             ("0", Duration::ZERO),

@@ -75,12 +75,12 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             leader_changes: 1,
-            leader_window: Duration::from_secs(300),
+            leader_window: Duration::from_mins(5),
             snapshot_warning: Duration::from_secs(5),
             snapshot_critical: Duration::from_secs(30),
             assets: 5_000,
             pending: 500,
-            behind: Duration::from_secs(120),
+            behind: Duration::from_mins(2),
             restarts_critical: false,
             storage_warning: 90,
             storage_critical: 95,
@@ -103,7 +103,7 @@ impl Default for Rules {
             lost_contact: Duration::from_secs(10),
             lost_contact_silent: Duration::from_secs(4),
             basis: Basis::Observed,
-            ghost_after: Duration::from_secs(24 * 60 * 60),
+            ghost_after: Duration::from_hours(24),
             checks: None,
             limits: Limits::default(),
         }
@@ -142,14 +142,14 @@ pub(crate) const STORAGE_SAID_MAX: Duration = Duration::from_secs(10);
 /// How far two timestamps from different hosts may be apart although they describe the same moment.
 pub(crate) const CLOCK_MARGIN: Duration = Duration::from_secs(5);
 /// For this long after its start, a server may be catching up with its streams.
-pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(120);
+pub(crate) const CATCH_UP_MAX: Duration = Duration::from_mins(2);
 /// How long catch-up traffic can delay a running server's replies to both metawatch and the leader (measured:
 /// 8 s). Responses to metawatch alone can be delayed for longer (measured: 20 s).
 pub(crate) const CATCH_UP_DELAY_MAX: Duration = Duration::from_secs(15);
 /// How long a running, reachable peer may leave `JSZ` unanswered before it counts as stuck. This is three times
 /// the longest delay of a working server (measured: 20 s during a catch-up), and leaves time to freeze a file
 /// system for a snapshot.
-pub(crate) const STUCK_MIN: Duration = Duration::from_secs(60);
+pub(crate) const STUCK_MIN: Duration = Duration::from_mins(1);
 /// Replaces [`STUCK_MIN`] if our server's route to the peer is open but idle. A route that drops packets looks
 /// the same until its pings time out (measured: after at most 95 s with the default pings).
 pub(crate) const STUCK_BEHIND_IDLE_ROUTE_MIN: Duration = Duration::from_secs(100);
@@ -182,7 +182,7 @@ pub(crate) const DISAGREEMENT_MIN: Duration = Duration::from_secs(15);
 /// Without an announcement the flag takes 140 s or more, and 120 s before 2.10.21 (nats-server
 /// `server/events.go`: over 150 s since the last `STATSZ`, which comes every 10 s, before 2.10.21 every 30 s;
 /// checked every 90 s).
-pub(crate) const ANNOUNCED_FLAG_MAX: Duration = Duration::from_secs(120);
+pub(crate) const ANNOUNCED_FLAG_MAX: Duration = Duration::from_mins(2);
 /// When a server stops, servers with the same name in other domains may be flagged as offline for this long,
 /// although they run. nats-server matches the announcement by name alone (`server/events.go`,
 /// `remoteServerShutdown`). The next heartbeat corrects the flag: after 10 s, before 2.10.21 after 30 s.
@@ -198,10 +198,10 @@ pub(crate) const SIZES_DIFFER_MIN: Duration = Duration::from_secs(2);
 pub(crate) const UNHEARD_MIN: Duration = Duration::from_secs(10);
 /// An alert expires when no epoch has included its peer or group for this long, while other servers
 /// responded.
-pub(crate) const UNSHOWN_MAX: Duration = Duration::from_secs(600);
+pub(crate) const UNSHOWN_MAX: Duration = Duration::from_mins(10);
 /// How long an alert about a one-time event stays open: a restart, a peer removal or a slow meta snapshot. It
 /// resolves sooner if the change is undone.
-pub(crate) const CHANGE_SHOWN: Duration = Duration::from_secs(600);
+pub(crate) const CHANGE_SHOWN: Duration = Duration::from_mins(10);
 /// A leader change counts towards META_003 only once it is this old, because a stop announcement that
 /// explains it may arrive later.
 pub(crate) const LEADER_CHANGE_SETTLES: Duration = Duration::from_secs(3);
@@ -216,12 +216,12 @@ pub(crate) const STORAGE_SHARE_MAX: u64 = 200;
 /// limit to almost nothing.
 pub(crate) const STORAGE_BELIEVED_MAX: u64 = 1_000_000_000_000_000;
 /// How long a server's storage usage must be observed before its growth rate is reported.
-pub(crate) const GROWTH_MIN: Duration = Duration::from_secs(60);
+pub(crate) const GROWTH_MIN: Duration = Duration::from_mins(1);
 /// The longest window over which the storage growth rate is measured.
-pub(crate) const GROWTH_MAX: Duration = Duration::from_secs(600);
+pub(crate) const GROWTH_MAX: Duration = Duration::from_mins(10);
 /// How long a leader that reports no peer list still counts as the leader, provided that a quorum of known
 /// peers follows it. The list can be late, because a leader lists only the servers that it has heard of since
 /// its start (measured on 2.14.6 under a load of 60 processes on two cores: up to 21 s).
-pub(crate) const WITHOUT_LIST_LEADS_MAX: Duration = Duration::from_secs(60);
+pub(crate) const WITHOUT_LIST_LEADS_MAX: Duration = Duration::from_mins(1);
 /// A leader may have no peer list for this long after its election (measured: 1.0 s, once, on 2.14.6).
 pub(crate) const CLAIM_SETTLES_MAX: Duration = Duration::from_secs(3);

@@ -69,7 +69,7 @@ pub struct AlertRules {
 
 impl Default for AlertRules {
     fn default() -> Self {
-        Self { resolve_after: 2, flap_window: Duration::from_secs(120), remind: Duration::from_secs(15 * 60) }
+        Self { resolve_after: 2, flap_window: Duration::from_mins(2), remind: Duration::from_mins(15) }
     }
 }
 

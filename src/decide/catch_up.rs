@@ -10,7 +10,7 @@ use crate::observe::inventory::{Inventory, MessageLoss, Placement};
 use crate::observe::view::PeerView;
 
 /// A catch-up without progress for this long is stalled.
-const STALLED_AFTER: Duration = Duration::from_secs(180);
+const STALLED_AFTER: Duration = Duration::from_mins(3);
 
 impl CatchUp {
     /// Returns the state of a peer that has nothing to catch up.

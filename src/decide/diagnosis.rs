@@ -451,7 +451,7 @@ fn contacts(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
 
 fn seen_ago(raft: &Raft, id: PeerId) -> String {
     let seen = raft.peers.get(&id).and_then(|peer| peer.last_seen);
-    seen.map_or_else(String::new, |seen| format!(", which it last saw {} ago", human_duration(seen)))
+    seen.map_or_default(|seen| format!(", which it last saw {} ago", human_duration(seen)))
 }
 
 /// Returns a peer's display name: the name in the view, or else the name in the `RAFTZ` reply.

@@ -16,7 +16,7 @@ use crate::observe::wire::hides_write_error_from_healthz;
 
 /// The longest interval between `RAFTZ` requests that get no response. It is long because a server logs every
 /// request that it rejects.
-const RAFTZ_BACKOFF_MAX: Duration = Duration::from_secs(300);
+const RAFTZ_BACKOFF_MAX: Duration = Duration::from_mins(5);
 /// How many times a `HEALTHZ` or `RAFTZ` request is sent before its interval starts to back off.
 const TIMES_BEFORE_BACKOFF: u32 = 3;
 

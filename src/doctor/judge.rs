@@ -384,7 +384,7 @@ pub(crate) fn arrival(reach: &Reach, prefix: &str, account: Option<&str>) -> Ite
             item(Outcome::Ok, format!("{subject} has {subscribers} ({})", join_some(who.iter().cloned())))
         }
         Reach::Nobody => {
-            let account = account.map_or_else(String::new, |account| format!(" in {}", printable(account)));
+            let account = account.map_or_default(|account| format!(" in {}", printable(account)));
             item(Outcome::Warning, format!("{subject} has no subscribers{account}")).next(
                 "start metawatch forward. If your subscribers are in another account, import the subject \
                  there, or publish to that account with --alert-creds",

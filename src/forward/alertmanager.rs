@@ -20,16 +20,16 @@ use crate::base::stamp::Stamp;
 use crate::present::runbook::RunbookUrl;
 
 /// How often an open warning is re-sent.
-pub(crate) const AGAIN: Duration = Duration::from_secs(60);
+pub(crate) const AGAIN: Duration = Duration::from_mins(1);
 /// How often a critical alert is re-sent. This is short because Alertmanager forgets its alerts when it
 /// restarts.
 const CRITICAL_RESEND_INTERVAL: Duration = Duration::from_secs(10);
 /// How far in the future the `endsAt` of an open alert is set. It matches Alertmanager's default
 /// `resolve_timeout`.
-pub(crate) const AHEAD: Duration = Duration::from_secs(300);
+pub(crate) const AHEAD: Duration = Duration::from_mins(5);
 /// How long a resolution is repeated, because an Alertmanager that has just started may have missed it. Each
 /// repetition keeps the alert's group alive in Alertmanager, which delays the next page in that group.
-pub(crate) const ENDS_TOLD: Duration = Duration::from_secs(60);
+pub(crate) const ENDS_TOLD: Duration = Duration::from_mins(1);
 /// The delay before a resolution is first repeated. It is short, because Alertmanager ignores the first post
 /// if the resolution is dated ahead of its own clock.
 const RESOLUTION_RESEND_MIN: Duration = Duration::from_secs(1);

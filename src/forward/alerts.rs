@@ -20,7 +20,7 @@ use crate::message::{ActiveAlert, Severity, State};
 /// How long to fire a warning at Alertmanager for an incident that we learned of only after it had resolved.
 /// Alertmanager doesn't notify for an alert that arrives resolved, so the warning must outlast the default
 /// `group_wait` of 30 s.
-const BRIEF_WARNING_DURATION: Duration = Duration::from_secs(60);
+const BRIEF_WARNING_DURATION: Duration = Duration::from_mins(1);
 
 /// An open incident, with the identity of its alert.
 #[derive(Clone, Debug)]

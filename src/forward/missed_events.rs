@@ -14,12 +14,12 @@ use crate::publish::history::{EVENTS_KEPT_FOR, HistoryQuery, HistoryReply, ago_n
 
 /// How often to query the watchers' incident history even if no event seems to be missing. An incident that
 /// opens and resolves between two received heartbeats leaves no other trace.
-const QUERY_INTERVAL: Duration = Duration::from_secs(60);
+const QUERY_INTERVAL: Duration = Duration::from_mins(1);
 /// How soon to repeat a history query that got no reply.
 const QUERY_RETRY: Duration = Duration::from_secs(5);
 /// How far each history query overlaps the previous one. A different watcher may respond, whose incident
 /// history or clock is behind.
-const OVERLAP: Duration = Duration::from_secs(60);
+const OVERLAP: Duration = Duration::from_mins(1);
 
 /// Tracks when to query the watchers' history.
 #[derive(Clone, Debug, Default)]

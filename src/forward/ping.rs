@@ -14,9 +14,9 @@ use super::systems::Systems;
 use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 
-const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_mins(1);
 /// How long a critical notification may stay undelivered before the pings to the dead man's switch stop.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_mins(1);
 /// The delay of the first ping. A new forwarder needs about 15 s to report an open incident or missing
 /// heartbeats. A forwarder in a faster crash loop can't page anyone, so it must never ping.
 const FIRST_AFTER: Duration = Duration::from_secs(30);

@@ -8,10 +8,10 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// arrives within 15 s of the receiver's recovery.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(4);
 /// The longest retry delay that a receiver can request.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const PAUSE_MAX: Duration = Duration::from_mins(1);
 /// The retry delay for a rejected warning. It is long because the receiver is unlikely to accept the warning
 /// soon.
-pub(super) const REJECTED_WARNING_RETRY: Duration = Duration::from_secs(300);
+pub(super) const REJECTED_WARNING_RETRY: Duration = Duration::from_mins(5);
 
 /// A receiver's response to a post, or the reason why there was none.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -41,7 +41,7 @@ impl NotificationRouter {
         self.revision += 1;
         let is_page = self.alerts.is_page(&notification.incident);
         let batch = self.held.hold_if_late(notification, arrival, is_page, systems.uptime(now), now);
-        batch.map_or_else(Vec::new, |batch| self.defer_resolution(batch, systems, now))
+        batch.map_or_default(|batch| self.defer_resolution(batch, systems, now))
     }
 
     /// Releases the held notifications whose deadline has passed.

@@ -17,7 +17,7 @@ use state::{Silence, SystemState};
 
 /// A system that has been silent for this long while another still sends heartbeats is considered renamed or
 /// removed.
-const GONE_AFTER: Duration = Duration::from_secs(24 * 3_600);
+const GONE_AFTER: Duration = Duration::from_hours(24);
 
 /// The ID of a system; `None` for watchers that don't send one.
 pub(super) type SystemKey = Option<String>;

@@ -333,7 +333,7 @@ fn suspected_alert_escalates_to_critical() {
     );
     let mut quiet = Harness::with(
         &[ReceiverKind::Alertmanager, ReceiverKind::Webhook],
-        ForwardRules { only_firing: true, keep: Duration::from_secs(60) },
+        ForwardRules { only_firing: true, keep: Duration::from_mins(1) },
     );
     quiet.event("a", 1, State::Suspected);
     quiet.event("a", 2, State::Resolved);

@@ -165,7 +165,7 @@ mod tests {
             let (opened, number) = (at(i64::from(epoch) * 250), u64::from(epoch));
             let mut open_epoch = Epoch::open(pipeline.plan(number, opened, Duration::from_secs(5)), opened);
             open_epoch.receive(opened, EpochInput::Jsz { epoch: number, payload: reply.as_bytes() });
-            let ended = open_epoch.ended(opened.plus(Duration::from_secs(60))).unwrap();
+            let ended = open_epoch.ended(opened.plus(Duration::from_mins(1))).unwrap();
             let step = pipeline.step(&open_epoch.close(opened, ended));
             if settled.wants_more(&step, opened, opened, epoch) == More::No {
                 return (i64::from(epoch - 1) * 250, epoch);

@@ -60,7 +60,7 @@ const SEQ_LEAD_MAX: u64 = 64;
 /// let mut incidents = Incidents::default();
 /// let event: Event = serde_json::from_slice(payload)?;
 /// let second = Duration::from_secs(1);
-/// assert!(matches!(incidents.event(&event, second), Novelty::News { before: None }));
+/// std::assert_matches!(incidents.event(&event, second), Novelty::News { before: None });
 /// // Events are delivered at least once.
 /// assert_eq!(incidents.event(&event, 2 * second), Novelty::Duplicate);
 ///

@@ -14,7 +14,7 @@ const DEFAULT_STARTUP_GRACE: Duration = Duration::from_secs(10);
 /// fail over from a frozen server: it waits for three pings, and may then try that server again under each of
 /// its addresses.
 const QUIET_MIN: Duration = Duration::from_secs(20);
-const QUIET_MAX: Duration = Duration::from_secs(4 * 3_600);
+const QUIET_MAX: Duration = Duration::from_hours(4);
 /// A page is resolved only if no heartbeat has listed its alert for this long, because a second active
 /// watcher may still list the alert in its own heartbeats.
 const UNLISTED_FOR: Duration = Duration::from_secs(5);
@@ -48,7 +48,7 @@ const UNLISTED_FOR: Duration = Duration::from_secs(5);
 /// // Pass each heartbeat to `handle_heartbeat`. Here, none arrives within the grace period.
 /// assert_eq!(pager.poll_change(Duration::from_secs(20)), None);
 /// let change = pager.poll_change(Duration::from_secs(21));
-/// assert!(matches!(change, Some(PageChange::Opened { .. })));
+/// std::assert_matches!(change, Some(PageChange::Opened { .. }));
 /// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]

@@ -11,7 +11,7 @@ use crate::base::stamp::Stamp;
 use crate::base::text::{printable, shortened};
 
 /// After this long without a report, we assume that nobody is waiting for `ok-to-stop` any more.
-const REPORT_TTL: Duration = Duration::from_secs(120);
+const REPORT_TTL: Duration = Duration::from_mins(2);
 /// The maximum number of entries in a report's `reasons`, and in its `assets`.
 const REASONS_MAX: usize = 5;
 const REASON_BYTES: usize = 200;

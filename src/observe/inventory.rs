@@ -38,7 +38,7 @@ pub(crate) const PEERS_MAX: usize = 256;
 /// How long an asset must stay broken before we rule out that it is merely loading or electing a leader.
 pub(crate) const BROKEN_AFTER: Duration = Duration::from_secs(30);
 /// How long a message loss keeps being reported.
-pub(crate) const LOSS_SHOWN: Duration = Duration::from_secs(600);
+pub(crate) const LOSS_SHOWN: Duration = Duration::from_mins(10);
 
 /// Whether the system has more than [`PEERS_MAX`] peers.
 pub(crate) fn is_too_large(view: &ClusterView) -> bool {

@@ -55,8 +55,7 @@ fn verdict(peer: &PeerStatus) -> String {
     if peer.verdict == Verdict::Unknown && peer.state == WITHOUT_LEADER.0 {
         return WITHOUT_LEADER.1.to_owned();
     }
-    let cause =
-        peer.cause.map_or_else(String::new, |cause| format!(" ({})", cause_label(&cause.to_string())));
+    let cause = peer.cause.map_or_default(|cause| format!(" ({})", cause_label(&cause.to_string())));
     format!("{}{cause}", display_text(&VERDICT_LABELS, &peer.verdict.to_string()))
 }
 

@@ -23,11 +23,11 @@ pub(crate) use record::{Description, IncidentRecord};
 /// The maximum number of incidents in the history.
 const RECORDS_MAX: usize = 1_000;
 /// How long an incident is kept after its last event.
-const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 3_600);
+const KEPT_FOR: Duration = Duration::from_hours(720);
 /// Full events are kept for this many open incidents, and for as many resolved ones.
 const WITH_EVENTS_MAX: usize = 64;
 /// How long the full events of a resolved incident are kept.
-pub(crate) const EVENTS_KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3_600);
+pub(crate) const EVENTS_KEPT_FOR: Duration = Duration::from_hours(168);
 /// The number of bytes reserved for the fields of a [`HistoryReply`] other than its incidents.
 const ENVELOPE_BYTES: usize = 256;
 

@@ -34,7 +34,7 @@ const RUN_ALIASES_MAX: usize = 3;
 const FORMER_MAX: usize = 4;
 /// How long heartbeats list a former system ID as an alias. By then every subscriber has seen the change, and
 /// another system may reuse the ID.
-const FORMER_FOR: Duration = Duration::from_secs(3_600);
+const FORMER_FOR: Duration = Duration::from_hours(1);
 
 /// The ID of a system: up to [`SYSTEM_MAX`] letters, digits, dots, hyphens and underscores.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

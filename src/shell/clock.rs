@@ -96,7 +96,7 @@ mod tests {
     /// still.
     #[tokio::test(start_paused = true)]
     async fn host_suspend_counts_as_elapsed_time() {
-        let hour = Duration::from_secs(3_600);
+        let hour = Duration::from_hours(1);
         let mut clock = Clock::new();
         let before = clock.now();
         let timer = clock.instant(before.plus(hour * 2));

@@ -46,17 +46,17 @@ impl NotifyOptions {
 /// inherited even if stderr is redirected, so its device and inode must match those of stderr
 /// (`systemd.exec(5)`).
 pub(crate) fn is_journal(env: &Env) -> bool {
-    #[cfg(unix)]
-    {
-        let named = env.variable("JOURNAL_STREAM").and_then(|text| text.split_once(':'));
-        let found = rustix::fs::fstat(std::io::stderr());
-        matches!((named, found), (Some((device, inode)), Ok(found))
-            if device.parse() == Ok(found.st_dev) && inode.parse() == Ok(found.st_ino))
-    }
-    #[cfg(not(unix))]
-    {
-        let _ = env;
-        false
+    cfg_select! {
+        unix => {
+            let named = env.variable("JOURNAL_STREAM").and_then(|text| text.split_once(':'));
+            let found = rustix::fs::fstat(std::io::stderr());
+            matches!((named, found), (Some((device, inode)), Ok(found))
+                if device.parse() == Ok(found.st_dev) && inode.parse() == Ok(found.st_ino))
+        }
+        _ => {
+            let _ = env;
+            false
+        }
     }
 }
 
@@ -103,7 +103,7 @@ impl ServiceManager {
         loop {
             let now = clock.now();
             self.notify(Progress::connecting, now);
-            tokio::time::sleep_until(clock.instant(self.wake_by(now.plus(Duration::from_secs(60))))).await;
+            tokio::time::sleep_until(clock.instant(self.wake_by(now.plus(Duration::from_mins(1))))).await;
         }
     }
 }

@@ -180,7 +180,7 @@ fn group_filter_shows_only_that_group() {
     test_watcher.watch(&World { groups: vec![group(&["s1", "s2", "s3"], "c1", "")], ..World::default() }, 20);
     edge.learn(test_watcher.last()).ok();
     let status = test_watcher.status_of(&edge);
-    assert!(matches!(status.status, Status::Warning | Status::Unknown), "{:?}", status.summary);
+    std::assert_matches!(status.status, Status::Warning | Status::Unknown, "{:?}", status.summary);
     assert!(status.incidents.iter().all(|open| open.incident.group == "edge"), "{:?}", status.incidents);
 }
 

@@ -185,7 +185,7 @@ fn pages(story: &[(&str, u64)]) -> String {
 fn missing_first_heartbeat_pages_after_startup_grace() {
     let mut pager = Pager::with_startup_grace(Duration::from_secs(20));
     assert_eq!(pager.poll_change(Duration::from_secs(20)), None);
-    assert!(matches!(pager.poll_change(Duration::from_secs(21)), Some(PageChange::Opened { .. })));
+    std::assert_matches!(pager.poll_change(Duration::from_secs(21)), Some(PageChange::Opened { .. }));
 }
 
 #[test]

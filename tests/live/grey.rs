@@ -129,7 +129,7 @@ async fn restart_with_empty_volumes_pages() {
     // reconnecting and may miss the event.
     let beat = watch.expect_heartbeat("META_105", |beat| has_open(beat, "META_105")).await;
     let lost: Vec<_> = beat.active.iter().filter(|it| it.check == "META_105").collect();
-    assert!(matches!(lost[..], [one] if one.severity == Severity::Critical), "{beat:?}");
+    std::assert_matches!(lost[..], [one] if one.severity == Severity::Critical, "{beat:?}");
 }
 
 /// The election is stuck because one server is down and another has an empty store. This needs 2.12 or later,

@@ -192,7 +192,7 @@ async fn redraws_on_resize_and_exits_on_hangup() {
     terminal.helper.send(json!(["hangup"])).await;
     let ended = terminal.helper.send(json!(["end", 10])).await;
     // After a hangup, the exit code doesn't matter, as long as it isn't from a signal or a panic.
-    assert!(matches!(ended.as_i64(), Some(0 | 1)), "without a terminal it ends: {ended}");
+    std::assert_matches!(ended.as_i64(), Some(0 | 1), "without a terminal it ends: {ended}");
     terminal.helper.end().await;
 }
 

@@ -14,7 +14,7 @@ use crate::observe::view::ClusterView;
 
 /// How long a resolved alert waits for the replicas to catch up. META_106 or META_107 reports a stuck replica
 /// long before that.
-const AWAITED_MAX: Duration = Duration::from_secs(86_400);
+const AWAITED_MAX: Duration = Duration::from_hours(24);
 
 /// The state of the replicas on a peer that is back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,11 +13,11 @@ use crate::message::Severity;
 
 /// Once an outage has paged, a larger one pages only if the outage hadn't changed for this long. A full disk stops
 /// its streams one by one, as each is written to.
-const QUIET_MIN: Duration = Duration::from_secs(60);
+const QUIET_MIN: Duration = Duration::from_mins(1);
 /// An outage that never stops changing pages this long after it first outgrew the last page.
-const DELAY_MAX: Duration = Duration::from_secs(5 * 60);
+const DELAY_MAX: Duration = Duration::from_mins(5);
 /// An outage that has stayed below its peak for this long pages when it grows again. A stream that flaps faster doesn't.
-const PEAK_FORGOTTEN_AFTER: Duration = Duration::from_secs(5 * 60);
+const PEAK_FORGOTTEN_AFTER: Duration = Duration::from_mins(5);
 
 impl Alert {
     /// Starts a new incident if the outage is larger than any that has paged, so that a flapping stream pages once.

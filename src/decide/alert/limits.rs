@@ -23,7 +23,7 @@ pub(super) const TRANSITIONS_MAX: usize = 256;
 pub(super) const FINDING_TRANSITIONS_MAX: usize = TRANSITIONS_MAX - 64;
 /// When there are too many alert changes for one poll, a meta group that has been known for this long has
 /// priority over newer groups.
-const KNOWN_AFTER: Duration = Duration::from_secs(600);
+const KNOWN_AFTER: Duration = Duration::from_mins(10);
 /// At most this many groups are remembered, and the newest are dropped first. A poll's merged view never has
 /// more groups than this.
 const GROUPS_MAX: usize = 8_192;

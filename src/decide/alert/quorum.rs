@@ -19,7 +19,7 @@ use crate::message::{Reason, Severity, State};
 /// needed because servers don't all return at once.
 const OUTLASTS_MIN: Duration = Duration::from_secs(10);
 /// A peer pages separately if it is still not known to be healthy this long after the quorum has returned.
-const OUTLASTS_MAX: Duration = Duration::from_secs(60);
+const OUTLASTS_MAX: Duration = Duration::from_mins(1);
 
 /// The kinds of evidence that a peer is absent (silent or stopped). Only absent peers are covered by the page
 /// for a lost quorum. A peer that still responds pages separately, so that its specific fault is named.

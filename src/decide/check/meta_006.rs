@@ -326,7 +326,7 @@ fn too_few_online(group: &GroupView) -> Option<ExplainedCause> {
     if group.size == Some(1) {
         let leader = group.authority.as_ref()?;
         let version = group.peer(leader.peer)?.load.as_ref().map(|load| &load.version);
-        let version = version.map_or_else(String::new, |version| format!(" on nats-server {version}"));
+        let version = version.map_or_default(|version| format!(" on nats-server {version}"));
         let because = format!(
             "{} is the only peer, and a leader{version} cannot commit changes on its own",
             leader.name

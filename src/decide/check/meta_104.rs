@@ -18,7 +18,7 @@ use crate::observe::view::{Answer, GroupView, PeerView, Route, RouteMesh};
 
 /// How long a route may be missing between two running servers before it pages. A reload or a restart reconnects it
 /// within seconds, and a server that has lost its leader pages well before.
-const CRITICAL_AFTER: Duration = Duration::from_secs(60);
+const CRITICAL_AFTER: Duration = Duration::from_mins(1);
 
 pub(super) const CHECK: Check = Check {
     code: code::META_104,

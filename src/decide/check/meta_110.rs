@@ -10,7 +10,7 @@ use crate::message::Severity;
 use crate::observe::gate_reports::{GateReport, LastGateReport};
 use crate::observe::view::GroupView;
 
-const BLOCKED_MAX: Duration = Duration::from_secs(600);
+const BLOCKED_MAX: Duration = Duration::from_mins(10);
 
 pub(super) const CHECK: Check = Check {
     code: "META_110",

@@ -12,7 +12,7 @@ use crate::message::CauseKind;
 use crate::observe::view::{ClusterView, GroupView, RemovedPeer};
 
 /// A fault that is found this soon after a group's first response may be older than the watcher.
-const FOUND_AT_START: Duration = Duration::from_secs(60);
+const FOUND_AT_START: Duration = Duration::from_mins(1);
 
 /// The names of removed servers, of which there may be none.
 #[derive(Clone, Debug, Default)]

@@ -123,7 +123,7 @@ pub(super) fn share(
         let (used, all) = (bytes(stored), bytes(storage_limit.bytes));
         let growth = load.growth.filter(|_| stored < storage_limit.bytes);
         let full = growth.map(|growth| human_duration(growth.time_for(storage_limit.bytes - stored)));
-        let when = full.map_or_else(String::new, |full| format!(", full in {full} at this rate"));
+        let when = full.map_or_default(|full| format!(", full in {full} at this rate"));
         let words =
             format!("{} has used {value}% of {}, {used} of {all}{when}", peer.label(), storage_limit.label);
         let mut because = vec![format!("it stores {used} of {all}")];

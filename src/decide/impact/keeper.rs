@@ -40,7 +40,7 @@ const LAME_DUCK_MAX: Duration = Duration::from_secs(150);
 /// the takeover, and the polls should confirm that first.
 const AFTER_TAKEOVER: Duration = Duration::from_secs(5);
 /// How long to keep the inventory of a group that no longer appears in any epoch.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(7 * 86_400);
+const FORGOTTEN_AFTER: Duration = Duration::from_hours(168);
 
 /// The command-line options for the inventory.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +53,7 @@ pub(crate) struct InventoryOptions {
 
 impl Default for InventoryOptions {
     fn default() -> Self {
-        Self { every: Some(Duration::from_secs(300)), names: true }
+        Self { every: Some(Duration::from_mins(5)), names: true }
     }
 }
 

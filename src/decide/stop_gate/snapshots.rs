@@ -14,7 +14,7 @@ use crate::observe::replication::{self, Change, JudgedAsset, ReplicaState};
 /// The maximum number of missing replicas for which the server is asked why the replica is missing.
 const EXPLAINED_MAX: usize = 20;
 /// A stream up to this age may be a temporary one that its application is about to delete.
-const SHORT_LIVED_MAX: Duration = Duration::from_secs(600);
+const SHORT_LIVED_MAX: Duration = Duration::from_mins(10);
 
 #[derive(Debug)]
 pub(super) struct GroupSnapshots {

@@ -14,7 +14,7 @@ use crate::present::assessment::Status;
 
 /// `/jsz` responses that are closer in time than this may come from one pass over all servers, so their
 /// timestamps alone don't make the earlier one outdated.
-const ONE_ROUND: Duration = Duration::from_secs(60);
+const ONE_ROUND: Duration = Duration::from_mins(1);
 
 /// Drops every `/jsz` response that a newer one supersedes. `reports` must be sorted by time.
 pub(super) fn without_outdated<'a>(

@@ -78,7 +78,7 @@ fn object(text: &str) -> Option<(usize, String)> {
             '{' | '[' if !in_string => depth += 1,
             '}' | ']' if !in_string => {
                 let kept = json.trim_end();
-                json.truncate(kept.strip_suffix(',').unwrap_or(kept).len());
+                json.truncate(kept.trim_suffix(',').len());
                 depth = depth.checked_sub(1)?;
             }
             _ => {}

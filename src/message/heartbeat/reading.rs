@@ -8,7 +8,7 @@ use crate::message::{EventGroup, Severity, State};
 
 /// A system counts as unmonitored once its watcher has seen no meta group for this long. This leaves enough
 /// time for servers that are all starting at once.
-pub(crate) const BLIND_MAX: Duration = Duration::from_secs(60);
+pub(crate) const BLIND_MAX: Duration = Duration::from_mins(1);
 
 impl EventGroup {
     /// Whether none of the group's peers responds.

@@ -19,13 +19,13 @@ pub(super) const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
 /// A heartbeat is overdue after three times the observed gap between heartbeats, clamped to these bounds. The
 /// timeout is never less than four announced intervals, because a takeover can take three.
 const QUIET_MIN: Duration = Duration::from_secs(10);
-const QUIET_MAX: Duration = Duration::from_secs(60);
+const QUIET_MAX: Duration = Duration::from_mins(1);
 /// How many of the recent gaps between heartbeats are kept to compute the heartbeat timeout. It uses the
 /// second longest gap. The shorter ones mislead because watchers poll faster while they suspect a fault, and
 /// the longest may be an outlier.
 const GAPS_KEPT: usize = 8;
 /// The upper limit on a heartbeat's `interval_ms` when the timeout is computed from it.
-const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
+const INTERVAL_MAX: Duration = Duration::from_hours(1);
 /// Two watchers count as active at the same time once their heartbeats have alternated this many times
 /// without a silence. A single alternation isn't enough, because it can happen in a normal takeover.
 const INTERLEAVINGS_MIN: u32 = 3;

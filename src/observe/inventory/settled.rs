@@ -10,7 +10,7 @@ use crate::observe::replication::JudgedAsset;
 use crate::observe::view::{Answer, GroupView, PeerView};
 
 /// How long an emptied store puts the others in doubt. That leaves time to roll back, but lets a replaced disk expire.
-const EMPTIED_STORE_COUNTS: Duration = Duration::from_secs(24 * 3600);
+const EMPTIED_STORE_COUNTS: Duration = Duration::from_hours(24);
 
 /// Why an inventory doesn't rule out that the servers are losing streams or messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

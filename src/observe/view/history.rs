@@ -36,7 +36,7 @@ pub(crate) use saved::is_possible_size;
 pub(crate) use saved::{AlertedGroup, SavedHistory, read_leniently};
 
 /// A server that is in no meta group is still expected for this long after its last response.
-const OUTSIDER_EXPECTED: Duration = Duration::from_secs(60);
+const OUTSIDER_EXPECTED: Duration = Duration::from_mins(1);
 /// How many consecutive epochs a server must respond to before later epochs wait for it. If no server
 /// qualifies yet, an epoch waits for all servers that did not miss the previous one.
 const RESPONSES_MIN: u32 = 2;
@@ -47,9 +47,9 @@ const LATENESS_MAX: Duration = Duration::from_secs(1);
 /// first, and on a tie the newest.
 const GROUPS_MAX: usize = 4_096;
 /// A group is forgotten when no peer has responded for this long.
-const GROUP_TTL: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const GROUP_TTL: Duration = Duration::from_hours(168);
 /// A group that is known only from saved alerts is forgotten when no peer has responded for this long.
-const ALERTED_GROUP_TTL: Duration = Duration::from_secs(60 * 60);
+const ALERTED_GROUP_TTL: Duration = Duration::from_hours(1);
 /// At most this many clusters of one group are remembered.
 pub(super) const CLUSTERS_MAX: usize = 256;
 /// The maximum number of cluster names that are remembered from the servers' gateway lists.

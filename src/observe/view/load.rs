@@ -217,7 +217,7 @@ mod tests {
             assert!(history.samples.len() <= 22, "{}", history.samples.len());
         }
         assert_eq!(grown(&mut history, 2_000, 840), Some((60, 600)));
-        let growth = Growth { bytes: 60, within: Duration::from_secs(600) };
+        let growth = Growth { bytes: 60, within: Duration::from_mins(10) };
         assert_eq!(growth.time_for(160), Duration::from_secs(1_600));
         assert_eq!(Growth { bytes: 1, ..growth }.time_for(u64::MAX), Duration::from_nanos(u64::MAX));
     }
@@ -282,6 +282,6 @@ mod tests {
         let mut runs = RunHistory::default();
         runs.receive(&Name::new("A"), &server("A", "2.14.6"), at(0), at(9));
         runs.receive(&Name::new("A"), &server("B", "2.14.6"), at(9), at(10));
-        assert!(matches!(runs.view(at(10)), Run::Restarted(_)));
+        std::assert_matches!(runs.view(at(10)), Run::Restarted(_));
     }
 }

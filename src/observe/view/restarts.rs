@@ -22,7 +22,7 @@ use stops::Stops;
 /// or of successive leaders.
 const LOOP_MIN: usize = 3;
 /// A crash loop ends after this long without a restart.
-pub(crate) const LOOP_WINDOW: Duration = Duration::from_secs(300);
+pub(crate) const LOOP_WINDOW: Duration = Duration::from_mins(5);
 /// At most this many restarts and announced stops are remembered.
 const KEPT_MAX: usize = 32;
 /// How long after its last confirmation a saved server ID is assumed to be current. A watcher confirms its

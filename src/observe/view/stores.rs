@@ -20,7 +20,7 @@ use crate::base::stamp::Stamp;
 const RECREATED_WITHIN: Duration = Duration::from_secs(10);
 /// How long a loss is reported at least. New messages can refill small streams within a second, and a receiver
 /// may never notify anyone of a page that resolves so soon.
-const REPORTED_MIN: Duration = Duration::from_secs(120);
+const REPORTED_MIN: Duration = Duration::from_mins(2);
 
 /// The store usage of one peer, or the sum over several peers.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

@@ -23,7 +23,7 @@ const ROLLING_RESTART_MIN: Duration = Duration::from_secs(3);
 const GATEWAYS_DIALED: Duration = Duration::from_secs(3);
 /// How long a surviving server may keep using a dead gateway connection before its pings time out. We
 /// measured up to 53 s (2.12.8 and 2.15.3).
-const STALE_GATEWAY_MAX: Duration = Duration::from_secs(60);
+const STALE_GATEWAY_MAX: Duration = Duration::from_mins(1);
 
 /// Why no responses were received from a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

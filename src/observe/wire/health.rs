@@ -22,7 +22,7 @@ const NO_DESCRIPTORS: &str = "too many open files";
 const READ_ONLY: &str = "read-only file system";
 const NO_SERVER: &str = "the reply names no server";
 /// A contact longer ago than this counts as none: servers send "never" as the time since the year 1.
-const LAST_SEEN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const LAST_SEEN_MAX: Duration = Duration::from_hours(8760);
 
 /// A decoded reply to `HEALTHZ`.
 #[derive(Clone, Debug, PartialEq, Eq)]

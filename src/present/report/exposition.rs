@@ -94,9 +94,7 @@ impl Exposition {
     pub(crate) fn info(&mut self, name: &'static str, help: &str) -> Family<'_> {
         match self.format {
             Format::Prometheus => self.gauge(name, help),
-            Format::OpenMetrics => {
-                self.family("info", name.strip_suffix("_info").unwrap_or(name), name, help)
-            }
+            Format::OpenMetrics => self.family("info", name.trim_suffix("_info"), name, help),
         }
     }
 

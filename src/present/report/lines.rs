@@ -113,7 +113,7 @@ pub(crate) fn of_screen(line: &Line, style: Style) -> String {
 
 /// Returns ` (system …)`, or nothing if the system is not known.
 pub(crate) fn of_system(system: Option<&str>) -> String {
-    system.map_or_else(String::new, |system| format!(" (system {})", printable(system)))
+    system.map_or_default(|system| format!(" (system {})", printable(system)))
 }
 
 /// Returns the warning that no heartbeat has arrived for `lasted`. `since` is the time of the last heartbeat,
@@ -134,7 +134,7 @@ pub(crate) fn quiet(system: Option<&str>, since: Option<Stamp>, lasted: Duration
 
 /// Returns the message that heartbeats have resumed. `formerly` is the previous system ID, if it has changed.
 pub(crate) fn back_again(system: Option<&str>, formerly: Option<&str>) -> String {
-    let formerly = formerly.map_or_else(String::new, |id| format!(", formerly {}", printable(id)));
+    let formerly = formerly.map_or_default(|id| format!(", formerly {}", printable(id)));
     format!("heartbeats have resumed{}{formerly}", of_system(system))
 }
 

@@ -31,7 +31,7 @@ pub(crate) fn render(Report { check: report, assets }: Report<'_>) -> String {
             line(format!("  {} ({})", diagnosis.in_words(), diagnosis.asked));
         }
         for advice in &finding.advice {
-            let command = advice.command.as_ref().map_or_else(String::new, |command| format!(": {command}"));
+            let command = advice.command.as_ref().map_or_default(|command| format!(": {command}"));
             line(format!("  next: {}{command}", advice.action));
         }
     }

@@ -119,7 +119,7 @@ pub(crate) fn state_of(peer: &PeerView, was_polled: bool, is_leaderless: bool) -
         Answer::Standalone => ", standalone",
         Answer::None | Answer::Member => "",
     };
-    let announced = peer.symptoms.announced.map_or_else(String::new, |(_, kind)| format!(", {kind}"));
+    let announced = peer.symptoms.announced.map_or_default(|(_, kind)| format!(", {kind}"));
     format!("{listed}{answer}{announced}").trim_start_matches(", ").to_owned()
 }
 

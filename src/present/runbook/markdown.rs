@@ -14,14 +14,20 @@ const MARGIN: usize = 2;
 /// Wraps paragraphs and list items. Code blocks are never wrapped, so that they can be copied. `link` turns the text
 /// and target of a link into plain text.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the runbook uses no other markup")]
-pub(super) fn render(markdown: &str, style: Style, columns: usize, link: impl Fn(&str, &str) -> String) -> String {
+pub(super) fn render(
+    markdown: &str,
+    style: Style,
+    columns: usize,
+    link: impl Fn(&str, &str) -> String,
+) -> String {
     let (mut text, mut words, mut marker) = (String::new(), String::new(), "");
     let (mut indent, mut is_code, mut open_link) = (MARGIN, false, None);
     let markdown = markdown.trim();
     for (event, range) in Parser::new(markdown).into_offset_iter() {
         match event {
             Event::Text(code) if is_code => {
-                let indented = |line: &str| format!("{:1$}{line}", "", if line == "\n" { 0 } else { indent + 2 });
+                let indented =
+                    |line: &str| format!("{:1$}{line}", "", if line == "\n" { 0 } else { indent + 2 });
                 text.extend(code.split_inclusive('\n').map(indented));
             }
             Event::Text(plain) => words += &plain,
@@ -34,13 +40,18 @@ pub(super) fn render(markdown: &str, style: Style, columns: usize, link: impl Fn
             }
             Event::Start(_) | Event::End(_) | Event::SoftBreak => {
                 let mut is_bold = false;
-                for row in wrapped(&std::mem::take(&mut words), columns.saturating_sub(indent)).iter().filter(|row| !row.is_empty()) {
+                for row in wrapped(&std::mem::take(&mut words), columns.saturating_sub(indent))
+                    .iter()
+                    .filter(|row| !row.is_empty())
+                {
                     let row = painted(&row.replace(UNBROKEN, " "), style, &mut is_bold);
                     text += &format!("{:>indent$}{row}\n", std::mem::take(&mut marker));
                 }
                 // A block keeps the indentation, the list marker and the empty line that it has in the source.
                 is_code = false;
-                let Event::Start(tag @ (Tag::Paragraph | Tag::Item | Tag::CodeBlock(_))) = event else { continue };
+                let Event::Start(tag @ (Tag::Paragraph | Tag::Item | Tag::CodeBlock(_))) = event else {
+                    continue;
+                };
                 let (before, block) = markdown.split_at(range.end - markdown[range].trim_start().len());
                 text.extend(before.trim_end_matches(' ').ends_with("\n\n").then_some('\n'));
                 indent = MARGIN + before.rsplit('\n').next().map_or(0, str::len);

@@ -23,7 +23,7 @@ const EVENTS_MAX: usize = 12;
 /// selected groups.
 pub(super) fn subtitle(status: &SystemStatus, age: Duration) -> String {
     let age = if age < Duration::from_secs(1) { "just now".to_owned() } else { format!("{} ago", ago(age)) };
-    let system = status.system.as_ref().map_or_else(String::new, |system| format!(" · system {system}"));
+    let system = status.system.as_ref().map_or_default(|system| format!(" · system {system}"));
     let only = match status.only.as_slice() {
         [] => String::new(),
         names => format!(" · only {}", names.join(", ")),

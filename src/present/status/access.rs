@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 /// A message that says what to write instead.
 pub(crate) fn listen_address(text: &str) -> Result<SocketAddr, String> {
     let port = |text: &str| text.parse::<u16>().ok();
-    let digits = text.strip_prefix(':').unwrap_or(text);
+    let digits = text.trim_prefix(':');
     if let Some(port) = port(digits) {
         return Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     }
@@ -70,7 +70,7 @@ pub(crate) fn is_our_host(host: &str, names: &[String]) -> bool {
             None => host,
         },
     };
-    let bare = bare.strip_suffix('.').unwrap_or(bare);
+    let bare = bare.trim_suffix('.');
     bare.parse::<IpAddr>().is_ok()
         || bare.eq_ignore_ascii_case("localhost")
         || names.iter().any(|name| bare.eq_ignore_ascii_case(name))

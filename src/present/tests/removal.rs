@@ -29,7 +29,7 @@ fn resolution_by_removal_warns_against_starting_the_server() {
     let event = last(&removed, "META_001");
     assert_eq!(event.reason, Reason::Removed);
     assert!(event.summary.contains(WARNING), "{}", event.summary);
-    assert!(matches!(&event.advice[..], [step] if leads_to_rejoin(step)), "{:#?}", event.advice);
+    std::assert_matches!(&event.advice[..], [step] if leads_to_rejoin(step), "{:#?}", event.advice);
 
     let recovered = system(&[CRASHED, (5, "s3 well")]);
     let event = last(&recovered, "META_001");
@@ -82,8 +82,7 @@ fn removal_survives_takeover_and_restart() {
 fn unlisted_server_gets_only_the_steps_for_its_removal() {
     let system = system(&[(30, "s3 is removed")]);
     let advice = &last(&system, "META_001").advice;
-    assert!(
-        matches!(&advice[..], [first, wait] if leads_to_rejoin(first) && wait.action.contains("rejoins 5 minutes"))
+    std::assert_matches!(&advice[..], [first, wait] if leads_to_rejoin(first) && wait.action.contains("rejoins 5 minutes")
     );
 }
 
@@ -120,7 +119,7 @@ fn minority_side_checks_for_a_removal_before_repairing_the_network() {
     };
     let steps = repairs(&[(30, "s1 silent; s2 silent; nobody leads")]);
     let condition = "only if `metawatch view` there still lists s3";
-    assert!(matches!(&steps[..], [step] if step.contains(condition)), "{steps:#?}");
+    std::assert_matches!(&steps[..], [step] if step.contains(condition), "{steps:#?}");
     // Servers that have crashed one by one cannot have removed anybody.
     let steps = repairs(&[(15, "s2 crashed; s1 says s2 lost 20s"), (30, "s1 crashed; nobody leads")]);
     assert!(steps.iter().all(|step| !step.contains(condition)), "{steps:#?}");

@@ -57,7 +57,7 @@ impl Observer {
         for reply in statsz {
             epoch.receive(now, EpochInput::Statsz { epoch: self.epochs, payload: reply.as_bytes() });
         }
-        let ended = epoch.ended(now.plus(Duration::from_secs(60))).unwrap();
+        let ended = epoch.ended(now.plus(Duration::from_mins(1))).unwrap();
         let poll = epoch.close(now, ended);
         let input = Input { watcher_alerts: &self.watcher_alerts, ..Input::from(&poll) };
         let result = self.last.insert(self.pipeline.step(input));

@@ -134,7 +134,7 @@ fn numbers(group: &GroupView, impact: Impact) -> (String, Option<String>) {
         return (format!("none of {size} peers responded{how}"), None);
     }
     let (Some(online), Some(failures_left)) = (impact.online, impact.failures_left) else {
-        let quorum = group.quorum.map_or_else(String::new, |quorum| format!(", quorum {quorum}"));
+        let quorum = group.quorum.map_or_default(|quorum| format!(", quorum {quorum}"));
         let rest = format!("{} of {size} peers responding{quorum}", group.answering);
         return (without_a_list(group), Some(rest));
     };

@@ -233,8 +233,7 @@ pub(super) fn of_group(
         };
     }
     let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));
-    let leader =
-        group.authority.as_ref().map_or_else(String::new, |leader| format!(", leader {}", leader.name));
+    let leader = group.authority.as_ref().map_or_default(|leader| format!(", leader {}", leader.name));
     // Only the resolution of a META_006 alert that has fired may claim that the quorum was restored. The
     // other alerts don't prove that the group had stopped working.
     let name = format!("meta group {}", group.key);

@@ -19,13 +19,13 @@ pub(crate) fn between(text: &str, min: Duration, max: Duration) -> Result<Durati
 }
 
 pub(crate) fn interval(text: &str) -> Result<Duration, String> {
-    between(text, Duration::from_millis(100), Duration::from_secs(3_600))
+    between(text, Duration::from_millis(100), Duration::from_hours(1))
 }
 
 /// Parses `--lost-contact` or `--lost-contact-silent`. The minimum is 2 s, because the leader's last contact
 /// with a healthy peer can be up to one Raft heartbeat (1 s) old.
 pub(crate) fn lost_contact(text: &str) -> Result<Duration, String> {
-    between(text, Duration::from_secs(2), Duration::from_secs(86_400))
+    between(text, Duration::from_secs(2), Duration::from_hours(24))
 }
 
 pub(crate) fn remind(text: &str) -> Result<Duration, String> {
@@ -34,7 +34,7 @@ pub(crate) fn remind(text: &str) -> Result<Duration, String> {
 
 /// Parses the length of a time window, such as `--leader-window`.
 pub(crate) fn window(text: &str) -> Result<Duration, String> {
-    between(text, Duration::from_secs(10), Duration::from_secs(86_400))
+    between(text, Duration::from_secs(10), Duration::from_hours(24))
 }
 
 pub(crate) fn positive(text: &str) -> Result<Duration, String> {

@@ -97,12 +97,12 @@ pub(crate) struct StopArgs {
 }
 
 fn wait(text: &str) -> Result<Duration, String> {
-    values::between(text, Duration::ZERO, Duration::from_secs(7 * 86_400))
+    values::between(text, Duration::ZERO, Duration::from_hours(168))
 }
 
 /// Accepts the `v` that `nats-server --version` prints.
 fn server_version(text: &str) -> Result<String, &'static str> {
-    let text = text.strip_prefix('v').unwrap_or(text);
+    let text = text.trim_prefix('v');
     version(text).map(|_| text.to_owned()).ok_or("expected a version such as 2.14.5")
 }
 

@@ -91,7 +91,7 @@ pub(crate) struct RunArgs {
 
 fn inventory_options(text: &str) -> Result<InventoryOptions, String> {
     let every =
-        (text != "off").then(|| values::between(text, Duration::from_secs(1), Duration::from_secs(86_400)));
+        (text != "off").then(|| values::between(text, Duration::from_secs(1), Duration::from_hours(24)));
     Ok(InventoryOptions { every: every.transpose()?, ..InventoryOptions::default() })
 }
 

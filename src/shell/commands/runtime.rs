@@ -20,26 +20,26 @@ pub(super) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> R
 
 /// Waits for SIGINT or SIGTERM.
 pub(super) async fn stop_signal() {
-    #[cfg(unix)]
-    {
-        use tokio::signal::unix::SignalKind;
-        first_of(&[SignalKind::interrupt(), SignalKind::terminate()]).await;
+    cfg_select! {
+        unix => {
+            use tokio::signal::unix::SignalKind;
+            first_of(&[SignalKind::interrupt(), SignalKind::terminate()]).await;
+        }
+        _ => interrupted().await,
     }
-    #[cfg(not(unix))]
-    interrupted().await;
 }
 
 /// Waits for any signal after which the terminal must be restored: SIGINT, SIGTERM, SIGHUP or SIGQUIT.
 pub(super) async fn leave_signal() {
-    #[cfg(unix)]
-    {
-        use tokio::signal::unix::SignalKind;
-        let kinds =
-            [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup(), SignalKind::quit()];
-        first_of(&kinds).await;
+    cfg_select! {
+        unix => {
+            use tokio::signal::unix::SignalKind;
+            let kinds =
+                [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup(), SignalKind::quit()];
+            first_of(&kinds).await;
+        }
+        _ => interrupted().await,
     }
-    #[cfg(not(unix))]
-    interrupted().await;
 }
 
 /// Waits for the first of these signals.

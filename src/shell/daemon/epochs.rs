@@ -17,7 +17,7 @@ use crate::shell::nats::poller::{PollResult, Poller};
 use crate::watcher::daemon::{EpochEnd, LossKind};
 
 /// The timeout for one idle wait between epochs. When it expires, the task simply waits again.
-const IDLE: Duration = Duration::from_secs(3_600);
+const IDLE: Duration = Duration::from_hours(1);
 
 /// A message from the polling task to the main loop.
 #[derive(Debug)]

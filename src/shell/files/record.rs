@@ -28,7 +28,7 @@ use destination::Destination;
 /// How many epochs may wait for the disk; further ones are not recorded.
 const WAITING_MAX: usize = 4;
 /// How long to wait after a failed write to the recording before trying again.
-const RETRY_PAUSE: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_mins(1);
 /// A reply that isn't JSON is truncated to this many bytes in the recording.
 const UNREADABLE_BYTES_MAX: usize = 4_096;
 

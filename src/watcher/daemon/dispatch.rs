@@ -25,11 +25,11 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// The maximum retry delay for an event.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long to wait before publishing again after a permissions violation.
-const DENIED_RETRY_AFTER: Duration = Duration::from_secs(60);
+const DENIED_RETRY_AFTER: Duration = Duration::from_mins(1);
 /// How long a watcher prefers to leave the active role to others after it was denied permission to publish
 /// alerts. The time is limited because the permission can be granted without a reconnect, which we notice
 /// only by publishing again.
-const DENIAL_EXPIRES_AFTER: Duration = Duration::from_secs(600);
+const DENIAL_EXPIRES_AFTER: Duration = Duration::from_mins(10);
 /// How long the clients of a stopping server may need to fail over: they try a server at once, and retry
 /// after 2 s. The alert about the stop is published just as they disconnect, and core NATS keeps no messages
 /// for absent subscribers. Events from this period are therefore published again afterwards.

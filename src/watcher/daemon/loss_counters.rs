@@ -11,7 +11,7 @@ use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 
 /// The shortest time between two log lines about the same [`LossKind`].
-const LOGGED_EVERY: Duration = Duration::from_secs(60);
+const LOGGED_EVERY: Duration = Duration::from_mins(1);
 
 /// A kind of message or other data that a watcher has dropped or failed to handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

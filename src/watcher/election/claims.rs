@@ -22,7 +22,7 @@ const HEARTBEATS_MISSED: u32 = 3;
 const HEARTBEAT_MIN: Duration = Duration::from_secs(6);
 /// After a watcher has claimed to be active without sending heartbeats, we accept only active watchers that
 /// have sent a heartbeat, for this long.
-const HEARTBEATS_REQUIRED_FOR: Duration = Duration::from_secs(600);
+const HEARTBEATS_REQUIRED_FOR: Duration = Duration::from_mins(10);
 /// Once this many watchers in a row have claimed to be active and then vanished without a heartbeat, we
 /// accept only active watchers that have sent one.
 const STRIKES_MAX: u32 = 3;

@@ -19,7 +19,7 @@ use crate::base::stamp::Stamp;
 const CONTESTED_UNITS: u32 = 2;
 /// How long a watcher waits before it takes over from two competing watchers again. If several routes are
 /// down, there may be no watcher that reaches all others, and takeovers would otherwise never stop.
-const BRIDGE_COOLDOWN: Duration = Duration::from_secs(600);
+const BRIDGE_COOLDOWN: Duration = Duration::from_mins(10);
 /// The longest time, in lease units, that the active watcher delays resolving alerts while it is missing
 /// events that another watcher may have published.
 const BEHIND_UNITS_MAX: u32 = 15;

@@ -16,7 +16,7 @@ const OTHER_WATCHERS_MAX: usize = 4_096;
 const NAMED_UNITS: u32 = 3;
 /// How long we remember that a watcher saw no servers, once it has become a reserve. A reserve doesn't poll,
 /// so it would otherwise look healthy, and be chosen as a standby and replaced over and over.
-const BLIND_FOR: Duration = Duration::from_secs(60);
+const BLIND_FOR: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Debug)]
 struct OtherWatcher {

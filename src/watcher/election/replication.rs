@@ -28,7 +28,7 @@ const FAILED_REQUESTS_MAX: usize = 8;
 const FAILED_REQUEST_UNITS: u32 = 10;
 /// For this long, watchers that began without state yield to a watcher with an older state. Later, they know the
 /// system better than a watcher that has been stopped for all that time.
-const NEWCOMER_FOR: Duration = Duration::from_secs(24 * 3_600);
+const NEWCOMER_FOR: Duration = Duration::from_hours(24);
 
 #[derive(Clone, Debug)]
 struct PendingStateRequest {

@@ -220,7 +220,7 @@ fn watcher_with_higher_term_merges_losers_state() {
     let asks = second.due_message(at(2_150)).and_then(|message| message.asks).expect("a question");
     assert_eq!((asks.holder.as_str(), &asks.version), ("b", &version(3, 1, "b")));
     let answer = PeerMessage { chunk: chunk(version(3, 1, "b"), &[]), ..steps_down };
-    assert!(matches!(second.receive(answer.clone(), at(2_200)), StateUpdate::Merge(_)));
+    std::assert_matches!(second.receive(answer.clone(), at(2_200)), StateUpdate::Merge(_));
     assert_eq!(second.receive(answer, at(2_250)), StateUpdate::Nothing, "once");
 }
 
@@ -288,7 +288,7 @@ fn state_with_invalid_version_is_rejected() {
         (election.receive(message, at(600)), election.refused)
     };
     assert_eq!(receive(3, version(1, u64::MAX, "c")), (StateUpdate::Nothing, 1));
-    assert!(matches!(receive(3, version(1, 2, "c")), (StateUpdate::Adopt(_), 1)));
+    std::assert_matches!(receive(3, version(1, 2, "c")), (StateUpdate::Adopt(_), 1));
     assert_eq!(receive(3, version(1, 2, "c")), (StateUpdate::Nothing, 1), "it is known already");
 }
 
@@ -306,7 +306,7 @@ fn saved_alerts_are_kept_until_active_watcher_has_them() {
     pass(&mut restarted, 0, 100);
     let stale = version(8, 1, "a");
     let message = PeerMessage { chunk: chunk(stale.clone(), &[]), ..active_message("a", 8) };
-    assert!(matches!(restarted.receive(message, at(150)), StateUpdate::Adopt(_)));
+    std::assert_matches!(restarted.receive(message, at(150)), StateUpdate::Adopt(_));
     assert_eq!(restarted.to_be_saved(), &known, "a crash must not lose it either");
     pass(&mut restarted, 150, 900);
     let says = restarted.message_now(at(900));
@@ -318,7 +318,7 @@ fn saved_alerts_are_kept_until_active_watcher_has_them() {
         version: Some(merged),
         ..active_message("a", 8)
     };
-    assert!(matches!(restarted.receive(message, at(950)), StateUpdate::Adopt(_)));
+    std::assert_matches!(restarted.receive(message, at(950)), StateUpdate::Adopt(_));
     assert_eq!(restarted.message_now(at(950)).unmerged, None);
     assert!(restarted.to_be_saved().is_empty());
 }
@@ -350,7 +350,7 @@ fn candidate_requests_newest_state_before_taking_over() {
                 asked = asked.or_else(|| asks.as_ref().map(|_| millis));
                 if answers && asks.is_some_and(|asks| asks.version == version(3, 9, "old")) {
                     let answer = PeerMessage { chunk: chunk(version(3, 9, "old"), &[]), ..knows };
-                    assert!(matches!(restarted.receive(answer, at(millis)), StateUpdate::Adopt(_)));
+                    std::assert_matches!(restarted.receive(answer, at(millis)), StateUpdate::Adopt(_));
                 }
             }
             role = pass(&mut restarted, millis, millis);

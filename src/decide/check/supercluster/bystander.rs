@@ -21,7 +21,7 @@ use crate::observe::view::{Answer, GroupView, PeerView};
 /// How long after a host goes silent it can still be blamed for cutting off a healthy peer. With the default
 /// ping settings, the gateway connection to that host timed out after 31 to 47 s (measured on 2.12.8 and
 /// 2.15.3).
-const GATEWAY_TIMEOUT_MAX: Duration = Duration::from_secs(60);
+const GATEWAY_TIMEOUT_MAX: Duration = Duration::from_mins(1);
 /// A healthy peer can appear to drop out up to this long before the failed host that cut it off, because both
 /// times are only accurate to a heartbeat or a poll.
 const EARLIER_MAX: Duration = Duration::from_secs(5);

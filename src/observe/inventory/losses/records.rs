@@ -18,9 +18,9 @@ use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot};
 use crate::observe::replication::{JudgedAsset, ReplicaState, judge};
 
 /// How long after it was last seen a vanished stream's record is kept.
-const VANISHED_KEPT: Duration = Duration::from_secs(7 * 86_400);
+const VANISHED_KEPT: Duration = Duration::from_hours(168);
 /// A power cut can empty a stream of up to this age, because nats-server syncs its files every 2 minutes by default.
-const UNSYNCED_MAX: Duration = Duration::from_secs(300);
+const UNSYNCED_MAX: Duration = Duration::from_mins(5);
 
 type ByStream<T> = BTreeMap<Arc<str>, BTreeMap<Arc<str>, T>>;
 /// The peers of a stream, each with the ID of the process that listed its replica.

@@ -25,9 +25,9 @@ use crate::observe::view::total_outages::{SavedGroupState, SavedTotalOutage};
 use crate::observe::wire::{JetStream, Reply};
 
 /// [`SavedRuns`] is saved again after this long, even if only the peers' store usage has changed.
-const RENEWED_AFTER: Duration = Duration::from_secs(600);
+const RENEWED_AFTER: Duration = Duration::from_mins(10);
 /// Saved store usage is ignored after this long, because the streams may have been deleted on purpose since.
-const STORES_VALID_FOR: Duration = Duration::from_secs(24 * 60 * 60);
+const STORES_VALID_FOR: Duration = Duration::from_hours(24);
 /// Saved server IDs and store usage are adopted only within this long after a group's first response. After
 /// that, the watcher relies on its own observations.
 const NEW_FOR: Duration = Duration::from_secs(15);

@@ -13,7 +13,7 @@ use crate::observe::view::{GroupView, PeerView};
 const REPEATED_MIN: usize = 3;
 /// The maximum time between two stops that count as consecutive. Kubernetes waits up to 5 minutes before the
 /// next start, and the liveness probe and lame duck mode take minutes too.
-const APART_MAX: Duration = Duration::from_secs(600);
+const APART_MAX: Duration = Duration::from_mins(10);
 /// Two stops of one peer within this time are the same stop. The time may come from the leader's last
 /// contact, which is up to one Raft heartbeat before the announcement.
 const SAME_WITHIN: Duration = Duration::from_millis(1_500);

@@ -22,7 +22,7 @@ use crate::observe::view::observation::Observation;
 use crate::observe::wire::{RouteTo, Server, Traffic};
 
 /// Servers close a route after two unanswered pings, 30 s apart by default (nats-server `server/client.go`).
-pub(crate) const ROUTE_TIMEOUT_MIN: Duration = Duration::from_secs(60);
+pub(crate) const ROUTE_TIMEOUT_MIN: Duration = Duration::from_mins(1);
 /// The maximum number of servers for which the count of messages received from one peer is tracked.
 const COUNTED_MAX: usize = 256;
 /// The messages per second at which a route counts as flooded. An idle server sends only a few.

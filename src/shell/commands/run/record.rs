@@ -29,7 +29,7 @@ pub(super) fn size(text: &str) -> Result<u64, &'static str> {
     const FORM: &str = "expected a size like 500MB or 2GiB";
     let text = text.to_ascii_lowercase();
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let unit = unit.strip_suffix('b').unwrap_or(unit);
+    let unit = unit.trim_suffix('b');
     let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1_000_f64), |prefix| (prefix, 1_024.0));
     let (power, _) = (0..).zip(["", "k", "m", "g", "t"]).find(|(_, known)| *known == prefix).ok_or(FORM)?;
     let bytes = number.trim().parse::<f64>().map_err(|_| FORM)? * base.powi(power);

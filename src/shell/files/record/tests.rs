@@ -68,7 +68,7 @@ impl Disk {
             let has_partial_line = disk.0.borrow().0.last().is_some_and(|last| *last != b'\n');
             Ok(OpenFile { file: disk.clone(), has_partial_line })
         });
-        assert!(matches!(writer.write(b"{1}\n", at(0)), WriteResult::Written));
+        std::assert_matches!(writer.write(b"{1}\n", at(0)), WriteResult::Written);
         writer
     }
 }
@@ -95,14 +95,18 @@ impl Write for Disk {
 fn recording_resumes_after_full_disk() {
     let disk = Disk::with_room(6);
     let mut writer = disk.writer();
-    assert!(matches!(writer.write(b"{22}\n", at(1)), WriteResult::Failed(_)));
+    std::assert_matches!(writer.write(b"{22}\n", at(1)), WriteResult::Failed(_));
     assert_eq!(disk.text(), "{1}\n{2");
-    assert!(matches!(writer.write(b"{3}\n", at(2)), WriteResult::Skipped), "a pause");
-    assert!(matches!(writer.write(b"{4}\n", at(61)), WriteResult::Skipped), "tried again, and told already");
+    std::assert_matches!(writer.write(b"{3}\n", at(2)), WriteResult::Skipped, "a pause");
+    std::assert_matches!(
+        writer.write(b"{4}\n", at(61)),
+        WriteResult::Skipped,
+        "tried again, and told already"
+    );
     disk.0.borrow_mut().1 = 1_000;
-    assert!(matches!(writer.write(b"{5}\n", at(62)), WriteResult::Skipped), "the pause starts anew");
-    assert!(matches!(writer.write(b"{6}\n", at(121)), WriteResult::Resumed));
-    assert!(matches!(writer.write(b"{7}\n", at(122)), WriteResult::Written));
+    std::assert_matches!(writer.write(b"{5}\n", at(62)), WriteResult::Skipped, "the pause starts anew");
+    std::assert_matches!(writer.write(b"{6}\n", at(121)), WriteResult::Resumed);
+    std::assert_matches!(writer.write(b"{7}\n", at(122)), WriteResult::Written);
     assert_eq!(disk.text(), "{1}\n{2\n{6}\n{7}\n");
 }
 
@@ -121,7 +125,7 @@ async fn recording_starts_new_line_after_truncated_line() {
     let read: Vec<_> = items(&text, 1).collect();
     assert_eq!(read.len(), 3);
     assert_eq!(read[0].as_ref().unwrap_err().line, 1);
-    assert!(matches!(&read[2], Ok(Item::Epoch(epoch)) if epoch.epoch == 3));
+    std::assert_matches!(&read[2], Ok(Item::Epoch(epoch)) if epoch.epoch == 3);
 }
 
 #[test]

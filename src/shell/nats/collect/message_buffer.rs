@@ -22,7 +22,7 @@ const REPLIES_MAX: usize = 256;
 const ELECTIONS_MAX: usize = 64;
 /// Buffered messages expire after this time, which is longer than any gap between the epochs of a polling
 /// watcher.
-const AGE_MAX: Duration = Duration::from_secs(600);
+const AGE_MAX: Duration = Duration::from_mins(10);
 
 /// A message with its arrival time. The payload is a copy: the original would keep a whole read buffer in
 /// memory.

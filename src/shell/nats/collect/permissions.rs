@@ -12,7 +12,7 @@ use crate::shell::nats::connect::Operation;
 /// permission, which may be granted at any time.
 const REQUIRED_RETRY_AFTER: Duration = Duration::from_secs(10);
 /// The retry interval for an optional permission, which only speeds up detection.
-const OPTIONAL_RETRY_AFTER: Duration = Duration::from_secs(600);
+const OPTIONAL_RETRY_AFTER: Duration = Duration::from_mins(10);
 
 /// A NATS permission that the collector uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

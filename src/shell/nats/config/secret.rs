@@ -100,18 +100,18 @@ impl Env {
 
 /// Returns the home directory of this user from `/etc/passwd`.
 fn account_home() -> Option<PathBuf> {
-    #[cfg(unix)]
-    {
-        let accounts = std::fs::read_to_string("/etc/passwd").ok()?;
-        let id = rustix::process::getuid().as_raw().to_string();
-        let home = accounts.lines().find_map(|line| {
-            let fields: Vec<&str> = line.split(':').collect();
-            (fields.get(2) == Some(&id.as_str())).then(|| fields.get(5).copied())?
-        })?;
-        (!home.is_empty()).then(|| PathBuf::from(home))
+    cfg_select! {
+        unix => {
+            let accounts = std::fs::read_to_string("/etc/passwd").ok()?;
+            let id = rustix::process::getuid().as_raw().to_string();
+            let home = accounts.lines().find_map(|line| {
+                let fields: Vec<&str> = line.split(':').collect();
+                (fields.get(2) == Some(&id.as_str())).then(|| fields.get(5).copied())?
+            })?;
+            (!home.is_empty()).then(|| PathBuf::from(home))
+        }
+        _ => None,
     }
-    #[cfg(not(unix))]
-    None
 }
 
 /// Where a secret comes from: a file that is read at every connect, or the text itself.
@@ -189,7 +189,7 @@ pub(super) fn material(written: ConfigValue<'_>, env: &Env) -> Result<SecretSour
 
 /// Resolves a path setting, with or without `file://`, and expands `~` and `$VAR`.
 pub(super) fn path(written: ConfigValue<'_>, env: &Env) -> Result<PathBuf, Failure> {
-    expand_path(written.name, written.value.strip_prefix("file://").unwrap_or(written.value), env)
+    expand_path(written.name, written.value.trim_prefix("file://"), env)
 }
 
 /// Whether the text is a user seed: 58 characters of base 32 that begin with `SU`.

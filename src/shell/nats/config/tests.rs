@@ -527,7 +527,7 @@ fn flags_parse_and_document_their_env_vars() {
     };
     let flags = parse(&["--server", "a", "--tlsca", "/ca", "--timeout", "1m", "--tlsfirst"]).expect("flags");
     assert_eq!((flags.server, flags.tlsca.as_deref()), (some("a"), Some("/ca")));
-    assert_eq!((flags.timeout, flags.tlsfirst), (Some(Duration::from_secs(60)), true));
+    assert_eq!((flags.timeout, flags.tlsfirst), (Some(Duration::from_mins(1)), true));
     assert_eq!(parse(&["-s", "b"]).expect("flags").server, some("b"));
     assert!(parse(&["--context", "a", "--no-context"]).is_err());
     // The help is wrapped to the width of the terminal, so compare its words without line breaks.

@@ -78,7 +78,7 @@ fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error:
                 return server_failure(server, config, text);
             }
             if error.kind() == ConnectErrorKind::Tls {
-                let why = error.source().map_or_else(String::new, plain);
+                let why = error.source().map_or_default(plain);
                 return Failure::new(FailureKind::Tls, Why::about(url, format!("TLS: {why}")), CA_HINT);
             }
             io_failure(server, config, chain.io, error)
@@ -297,7 +297,7 @@ fn server_failure(server: &ServerAddr, config: &ConnectConfig, text: &str) -> Fa
 /// Describes the port if the server's error says that it isn't the client port (nats-server 2.15,
 /// `server/errors.go`).
 fn other_port(lower: &str) -> Option<&'static str> {
-    let name = lower.strip_prefix("attempted to connect to ")?.strip_suffix(" port")?;
+    let name = lower.strip_circumfix("attempted to connect to ", " port")?;
     Some(match name {
         "route" => "the cluster port, for routes between servers",
         "gateway" => "the gateway port, for links between clusters",
@@ -329,14 +329,11 @@ fn io_failure(
             unreachable(Why::about(url, kind.to_string()), "check the address, the port and the network")
         }
         None if server.is_websocket() => unreachable(
-            Why::about(
-                url,
-                format!("WebSocket connection failed: {}", error.source().map_or_else(String::new, plain)),
-            ),
+            Why::about(url, format!("WebSocket connection failed: {}", error.source().map_or_default(plain))),
             "use the port from the server's websocket block, with wss:// unless no_tls is set",
         ),
         None => {
-            let why = error.source().map_or_else(String::new, plain);
+            let why = error.source().map_or_default(plain);
             let what = if why.ends_with("got nothing") {
                 "sent no INFO message".to_owned()
             } else {
@@ -354,5 +351,5 @@ fn io_failure(
 /// Returns the text of an error without the client's `AuthError(…)` wrapper.
 fn plain(error: &(dyn Error + 'static)) -> String {
     let text = error.to_string();
-    text.strip_prefix("AuthError(").and_then(|inner| inner.strip_suffix(')')).unwrap_or(&text).to_owned()
+    text.strip_circumfix("AuthError(", ')').unwrap_or(&text).to_owned()
 }

@@ -406,7 +406,7 @@ mod tests {
             |kind: ConnectErrorKind| translate(Event::ClientError(ClientError::Other(kind.to_string())));
         assert_eq!(client(ConnectErrorKind::AuthorizationViolation), Some(LinkEvent::AuthorizationViolation));
         assert_eq!(client(ConnectErrorKind::Authentication), Some(LinkEvent::AuthorizationViolation));
-        assert!(matches!(client(ConnectErrorKind::Io), Some(LinkEvent::Error(_))));
+        std::assert_matches!(client(ConnectErrorKind::Io), Some(LinkEvent::Error(_)));
     }
 
     #[tokio::test(start_paused = true)]

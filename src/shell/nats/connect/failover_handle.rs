@@ -24,7 +24,7 @@ use crate::base::failure::Failure;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The maximum backoff for reopening the extra connection that listens for newly advertised servers.
-const DISCOVERY_PAUSE_MAX: Duration = Duration::from_secs(60);
+const DISCOVERY_PAUSE_MAX: Duration = Duration::from_mins(1);
 /// How long to stay connected to a server in lame duck mode, so that the alert about it isn't lost during the
 /// failover.
 const LAME_DUCK_STAY: Duration = Duration::from_secs(3);
@@ -32,9 +32,9 @@ const LAME_DUCK_STAY: Duration = Duration::from_secs(3);
 const REDIALS_MAX: usize = 16;
 /// A server address saved by an earlier process is forgotten if the cluster doesn't advertise it again within
 /// this time. The time is generous, because a whole site may be slow to start.
-const RETIRED_AFTER: Duration = Duration::from_secs(24 * 3_600);
+const RETIRED_AFTER: Duration = Duration::from_hours(24);
 /// How often the configured host names are looked up.
-const RESOLVE_EVERY: Duration = Duration::from_secs(60);
+const RESOLVE_EVERY: Duration = Duration::from_mins(1);
 /// When watcher heartbeats stop arriving, how long a subscriber listens for them on other servers.
 /// `HEARTBEAT_SEARCH_EVERY` is the number of seconds between such searches.
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(15);

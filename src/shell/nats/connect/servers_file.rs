@@ -29,9 +29,9 @@ use crate::shell::text_file::in_background;
 /// The size limit for reading the file. metawatch never writes a larger one.
 const BYTES_MAX: u64 = 1 << 20;
 /// A file older than this is ignored, because its addresses may have been reassigned.
-const VALID_FOR: Duration = Duration::from_secs(7 * 86_400);
+const VALID_FOR: Duration = Duration::from_hours(168);
 /// How often a running process rewrites the file to keep it from expiring.
-const RENEWED_EVERY: Duration = Duration::from_secs(86_400);
+const RENEWED_EVERY: Duration = Duration::from_hours(24);
 
 /// The content of the servers file. Files written by release 0.4.0 don't have the optional fields.
 #[derive(Debug, Default, Serialize, Deserialize)]

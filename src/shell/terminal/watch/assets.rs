@@ -20,7 +20,7 @@ use crate::shell::nats::connections::Connections;
 
 /// How often to list the streams and consumers: the first value while any are affected or catching up, and
 /// the second otherwise.
-const REFRESH_INTERVALS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+const REFRESH_INTERVALS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(1));
 /// How long the first screen may wait for the inventory.
 const FIRST_WITHIN: Duration = Duration::from_secs(9);
 

@@ -219,13 +219,13 @@ impl Screen {
 /// Returns a handle to stdout that bypasses its lock, so that a blocked terminal can't keep the program from
 /// exiting.
 fn stdout_unlocked() -> io::Result<Box<dyn Write + Send>> {
-    #[cfg(unix)]
-    {
-        use std::os::fd::AsFd;
-        Ok(Box::new(std::fs::File::from(io::stdout().as_fd().try_clone_to_owned()?)))
+    cfg_select! {
+        unix => {
+            use std::os::fd::AsFd;
+            Ok(Box::new(std::fs::File::from(io::stdout().as_fd().try_clone_to_owned()?)))
+        }
+        _ => Ok(Box::new(io::stdout())),
     }
-    #[cfg(not(unix))]
-    Ok(Box::new(io::stdout()))
 }
 
 impl Drop for Screen {

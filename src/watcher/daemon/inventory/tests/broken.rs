@@ -51,7 +51,7 @@ fn damaged_replica_after_restart_warns_once() {
     for (before, meanwhile, wanted) in cases {
         let (_, events) = restarted(before, meanwhile);
         let warnings = warnings(&events);
-        assert!(matches!(&warnings[..], [one] if one.starts_with(wanted)), "{wanted}: {warnings:#?}");
+        std::assert_matches!(&warnings[..], [one] if one.starts_with(wanted), "{wanted}: {warnings:#?}");
         let resolved = events.iter().find(|event| event["state"] == "resolved").unwrap();
         assert_eq!(resolved["catch_up"]["state"], "unknown", "{wanted}");
     }
@@ -109,7 +109,7 @@ fn missing_replica_warning_stays_open_until_repair() {
     assert!(warnings(&watcher.run(60)).is_empty());
     watcher.cluster.changes.clear();
     let ended = warnings(&watcher.run(20));
-    assert!(matches!(&ended[..], [one] if one.starts_with("META_107 resolved")), "{ended:#?}");
+    std::assert_matches!(&ended[..], [one] if one.starts_with("META_107 resolved"), "{ended:#?}");
 }
 
 #[test]

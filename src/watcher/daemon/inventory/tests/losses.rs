@@ -51,7 +51,7 @@ fn consumer_ahead_of_stream_warns() {
         deliver(&mut watcher.cluster, stream, 1500);
         let reported = losses(&watcher.run(310));
         let words = format!("firing APP/{stream} lost messages, and APP/{stream}/c will skip new messages");
-        assert!(matches!(&reported[..], [one] if one.starts_with(&words)), "{reported:#?}");
+        std::assert_matches!(&reported[..], [one] if one.starts_with(&words), "{reported:#?}");
         assert_eq!(listed(&watcher), [format!("stream APP/{stream}"), format!("consumer APP/{stream}/c")]);
         // The warning must stay open while s3 is offline, because nothing shows that the consumer was
         // repaired.
@@ -121,7 +121,7 @@ fn stream_missing_after_full_restart_is_reported_lost() {
         let mut watcher = watched();
         let reported = losses(&restart_all(&mut watcher, meanwhile));
         let words = format!("firing {stream} did not come back");
-        assert!(matches!(&reported[..], [one] if one.starts_with(&words)), "{reported:#?}");
+        std::assert_matches!(&reported[..], [one] if one.starts_with(&words), "{reported:#?}");
         assert_eq!(listed(&watcher), [format!("stream {stream}")]);
     }
 }
@@ -144,7 +144,7 @@ fn stream_deleted_before_restart_is_not_data_loss() {
         }
         watcher.cluster.dead = [1, 2, 3].into();
         watcher.run(1);
-        watcher.pipeline.keeper().options.every = Some(Duration::from_secs(300));
+        watcher.pipeline.keeper().options.every = Some(Duration::from_mins(5));
         assert_eq!(losses(&restart_all(&mut watcher, |_| {})), [""; 0], "case {number}");
     }
 }
@@ -204,7 +204,7 @@ fn stream_that_vanishes_and_returns_empty_is_reported() {
         watcher.run(10);
         add_empty_r1(&mut watcher.cluster, server);
         let reported = losses(&watcher.run(10));
-        assert!(matches!(&reported[..], [one] if one.starts_with("firing APP/R1 lost")), "{reported:#?}");
+        std::assert_matches!(&reported[..], [one] if one.starts_with("firing APP/R1 lost"), "{reported:#?}");
     }
 }
 

@@ -402,7 +402,7 @@ fn r1_streams_stop_counting_as_orphans() {
     let mut watcher = after_restart(&[1, 2, 3]);
     watcher.cluster.assets.retain(|name, _| name.starts_with("ON"));
     watcher.run(5);
-    watcher.cluster.now = watcher.cluster.now.plus(Duration::from_secs(600));
+    watcher.cluster.now = watcher.cluster.now.plus(Duration::from_mins(10));
     watcher.cluster.assets.clear();
     watcher.run(5);
     assert_eq!(lost(&watcher), [""; 0]);

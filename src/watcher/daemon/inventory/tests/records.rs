@@ -63,7 +63,7 @@ fn health_round_does_not_absorb_a_loss() {
 /// Returns the verdict for s2 once the page for the loss has expired.
 fn after_the_page(mut watcher: Watcher) -> (Safety, String) {
     assert_eq!(losses(&mut watcher, 10), PAGE);
-    watcher.cluster.now = watcher.cluster.now.plus(Duration::from_secs(600));
+    watcher.cluster.now = watcher.cluster.now.plus(Duration::from_mins(10));
     assert_eq!(losses(&mut watcher, 10), ["resolved critical"]);
     watcher.ok_to_stop(&stop(2))
 }
@@ -197,7 +197,7 @@ fn returning_watcher_learns_from_the_newcomers_what_an_offline_server_has() {
         let mut old = watching_files("2.15.4", &SINGLES);
         let mut newcomer = Watcher::new(old.cluster.clone());
         let cluster = &mut newcomer.cluster;
-        cluster.now = cluster.now.plus(Duration::from_secs(3_600));
+        cluster.now = cluster.now.plus(Duration::from_hours(1));
         cluster.assets.insert("NEW".into(), vec![3]);
         cluster.change_all("NEW", "/config/storage", "file");
         cluster.store(3, "ON3", [1, 2_000, 2_000]);
@@ -239,7 +239,7 @@ fn with_an_outdated_replica() -> Watcher {
     store_everywhere(&mut watcher.cluster, "S", 1_100);
     watcher.cluster.change_all("S", "/state/last_ts", watcher.cluster.ago(0));
     assert_eq!(severities_of("META_107", &watcher.run(60)), ["firing warning"]);
-    watcher.cluster.now = watcher.cluster.now.plus(Duration::from_secs(600));
+    watcher.cluster.now = watcher.cluster.now.plus(Duration::from_mins(10));
     watcher.run(10);
     watcher
 }

@@ -119,7 +119,7 @@ fn total_loss_pages_even_if_as_much_data_is_stored_again() {
     let mut watcher = after_total_loss("2.15.1", &ALL);
     watcher.cluster.stored_bytes = 1_000;
     assert_eq!(pages(&watcher.run(10)), PAGE);
-    watcher.cluster.now = watcher.cluster.now.plus(Duration::from_secs(120));
+    watcher.cluster.now = watcher.cluster.now.plus(Duration::from_mins(2));
     assert_eq!(pages(&watcher.run(10)), ["resolved critical"]);
 }
 
@@ -188,7 +188,7 @@ fn old_inventory_proves_a_total_loss_only_if_the_outage_was_seen() {
         watcher.cluster.dead = [1, 2, 3].into();
         watcher.run(polls_in_outage);
         assert_eq!(watcher.pipeline.keeper().take_changed(), polls_in_outage > 0);
-        watcher.cluster.now = watcher.cluster.now.plus(Duration::from_secs(660));
+        watcher.cluster.now = watcher.cluster.now.plus(Duration::from_mins(11));
         watcher.cluster.dead.clear();
         watcher.cluster.restarts.extend([1, 2, 3]);
         empty_stores(&mut watcher.cluster, &["A"]);

@@ -192,7 +192,7 @@ fn persistent_inventory_failure_warns() {
         assert_eq!(headlines(&watcher.run(60)), [format!("META_111 firing warning c: metawatch {wanted}")]);
         (watcher.connect_error, watcher.ignores_refresh) = (None, [].into());
         let ended = headlines(&watcher.run(60));
-        assert!(matches!(&ended[..], [one] if one.starts_with("META_111 resolved")), "{ended:?}");
+        std::assert_matches!(&ended[..], [one] if one.starts_with("META_111 resolved"), "{ended:?}");
     }
 }
 
@@ -234,7 +234,7 @@ fn write_error_resolves_despite_incomplete_replica() {
         assert_eq!(headlines(&watcher.run(60)), wanted);
         watcher.errors = vec![(3, "R1", NO_SPACE)];
         let again = headlines(&watcher.run(40));
-        assert!(matches!(&again[..], [one] if one.starts_with("META_107 firing critical")), "{again:?}");
+        std::assert_matches!(&again[..], [one] if one.starts_with("META_107 firing critical"), "{again:?}");
     }
 }
 
