@@ -31,7 +31,7 @@ pub(super) fn render(
                 text.extend(code.split_inclusive('\n').map(indented));
             }
             Event::Text(plain) => words += &plain,
-            Event::Code(code) => words += &format!("`{}`", code.replace(' ', UNBROKEN)),
+            Event::Code(code) => words += &format!("`{code}`"),
             Event::Start(Tag::Strong) | Event::End(TagEnd::Strong) => words += BOLD,
             Event::Start(Tag::Emphasis) | Event::End(TagEnd::Emphasis) => words.push('*'),
             Event::Start(Tag::Link { dest_url, .. }) => open_link = Some((words.len(), dest_url)),
@@ -40,9 +40,12 @@ pub(super) fn render(
             }
             Event::Start(_) | Event::End(_) | Event::SoftBreak => {
                 let mut is_bold = false;
-                for row in wrapped(&std::mem::take(&mut words), columns.saturating_sub(indent))
-                    .iter()
-                    .filter(|row| !row.is_empty())
+                for row in wrapped(
+                    &with_unbroken_commands(&std::mem::take(&mut words)),
+                    columns.saturating_sub(indent),
+                )
+                .iter()
+                .filter(|row| !row.is_empty())
                 {
                     let row = painted(&row.replace(UNBROKEN, " "), style, &mut is_bold);
                     text += &format!("{:>indent$}{row}\n", std::mem::take(&mut marker));
@@ -80,6 +83,13 @@ fn painted(row: &str, style: Style, is_bold: &mut bool) -> String {
 pub(super) fn anchor(heading: &str) -> String {
     let kept: String = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).collect();
     kept.trim().to_lowercase().replace(' ', "-")
+}
+
+fn with_unbroken_commands(words: &str) -> String {
+    let pieces = words.split('`').enumerate();
+    let kept =
+        pieces.map(|(at, piece)| if at % 2 == 1 { piece.replace(' ', UNBROKEN) } else { piece.to_owned() });
+    kept.collect::<Vec<_>>().join("`")
 }
 
 #[cfg(test)]
