@@ -13,6 +13,7 @@ mod churn;
 #[expect(unreachable_pub, dead_code, unused_imports, reason = "the tests use the rest of the harness")]
 #[path = "../support/cluster/mod.rs"]
 mod cluster;
+mod commands;
 mod faults;
 #[expect(dead_code, reason = "the fleet benchmark uses the rest")]
 mod figures;
@@ -65,6 +66,8 @@ commands:
            rows in --fault, as in leaf-domain/crash-edge,freeze; about 2 minutes a row
   stops    three servers with 43 busy streams and changing limits on each of 2.10, 2.12 and 2.15: how often it says OK in
            15 minutes, false alerts, and what --rounds rolls by lame duck mode and SIGKILL lose; about 25 minutes
+  commands the wall time of `check`, `impact`, `ok-to-stop` and `doctor` with and without a watcher, beside the nats CLI;
+           takes --rounds, --version and --against; about 6 minutes
   inventory what it costs with 10,000 streams and consumers, and with 100,000 simulated ones; about 4 minutes
   churn    rolling restarts, crashes, elections and new streams for a while, or one hardship under which nobody is
            offline: counts false criticals
@@ -80,7 +83,7 @@ options:
   --record FILE  where `churn` lets every epoch be recorded
   --percent N    the size of `stops` and `inventory` [default: 100]
   --version V    their nats-server [default: 2.10.25 and 2.15.4]
-  --against PATH another build of metawatch, with which `inventory` and `network LAYOUT` compare this one
+  --against PATH another build of metawatch, with which `commands`, `inventory` and `network LAYOUT` compare this one
   --jobs N       how many trials `network LAYOUT`, `topologies` and `table` run at once [default: 4; 12 for `table`]
   --pairs N      `table` runs N pairs of steps instead, with the seeds from --seed on
   --replay       `table` judges the records of an earlier run again, without starting anything
@@ -249,6 +252,11 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
 
 async fn measure_meta_group(arguments: &Arguments) -> io::Result<()> {
     match arguments.command.as_str() {
+        "commands" => {
+            let Arguments { version, rounds, nats, against, .. } = arguments;
+            let version = version.as_deref().unwrap_or(assets::VERSIONS[1]);
+            commands::run(version, *rounds, nats.as_deref(), against.as_deref()).await
+        }
         "memory" => memory::run().await,
         "faults" => faults::run(arguments.rounds, &arguments.fault, arguments.nats.as_deref()).await,
         "pages" => pages::run(arguments.rounds, &arguments.fault).await,
