@@ -28,6 +28,7 @@ use crate::doctor::judge::{self, AccountFacts, ClockReading, Reach};
 use crate::doctor::rights::{self, Right, Trial, Tried};
 use crate::doctor::text::with_short_names;
 use crate::doctor::user_info::{USER_INFO, UserInfo};
+use crate::doctor::watchers::Watchers;
 use crate::doctor::{Connection, Grant, Item, Operation, Outcome, expiry, layout};
 use crate::observe::epoch::{Ended, Epoch, EpochInput};
 use crate::observe::view::ClusterView;
@@ -39,6 +40,7 @@ use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Link, Retry, connect, jwt_expiry};
 use crate::shell::nats::stop_gate::connections;
 use crate::watcher::daemon::Mode;
+use crate::watcher::election::ELECTION_PACE;
 use probe::{ExpectedReplies, Probe, Responses};
 use watcher_subscriptions::WatcherSubscriptions;
 
@@ -49,7 +51,9 @@ const USER_INFO_TRIES: usize = 20;
 /// The minimum time to listen for watchers. Even after one active watcher is found, a second one may be
 /// farther away.
 const LISTEN_MIN: Duration = Duration::from_millis(1_500);
-/// The lower and upper bounds of the timeout for finding an active watcher.
+/// How long a watcher's message may take to arrive, including the time for our subscription to reach its server.
+const MESSAGE_DELAY: Duration = Duration::from_millis(300);
+/// The lower and upper bounds of the time to wait for a heartbeat.
 const LISTEN: [Duration; 2] = [Duration::from_millis(2_500), Duration::from_secs(10)];
 
 /// What the servers reported about the user of each connection.
@@ -113,9 +117,7 @@ pub(crate) async fn examine_users(
         let failure_cost = Some(examination.failure_cost(false).await);
         return Ok(ExaminationResult { users, system: None, failure_cost });
     }
-    let timeout = (watcher.settings.rules.interval * 2 + HEARTBEAT_DELAY_MAX).clamp(LISTEN[0], LISTEN[1]);
-    tokio::time::sleep_until(clock.instant(Stamp::new(0, 0).plus(LISTEN_MIN))).await;
-    subscriptions.receive_until(clock.instant(Stamp::new(0, 0).plus(timeout))).await;
+    let failure_cost = Some(examination.listen_and_list(&mut subscriptions, visibility, clock).await);
     if let Some(view) = &examination.view
         && let Some(unreachable) = subscriptions.report.named_as_in(view).unreachable_in(view)
     {
@@ -126,12 +128,8 @@ pub(crate) async fn examine_users(
         subscriptions.watchers.judge(visibility == Visibility::WithOthers, env!("CARGO_PKG_VERSION"));
     let names = examination.view.as_ref().map(ClusterView::short_names).unwrap_or_default();
     (examination.emit)(with_short_names(watchers, &names));
-    let failure_cost = Some(examination.failure_cost(subscriptions.watchers.any()).await);
     Ok(ExaminationResult { users, system: subscriptions.system, failure_cost })
 }
-
-/// How long a heartbeat may take to arrive.
-const HEARTBEAT_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// What the polling connection can observe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -257,6 +255,34 @@ impl Examination<'_> {
         } else {
             Visibility::WithOthers
         }
+    }
+
+    /// Listens for watchers, and meanwhile finds out what one failure can cost.
+    async fn listen_and_list(
+        &self,
+        subscriptions: &mut WatcherSubscriptions,
+        visibility: Visibility,
+        clock: Clock,
+    ) -> FailureCost {
+        let after = |time| clock.instant(Stamp::default().plus(time));
+        let for_heartbeat =
+            (self.watcher.settings.rules.interval * 2 + MESSAGE_DELAY).clamp(LISTEN[0], LISTEN[1]);
+        subscriptions.receive_until(after(ELECTION_PACE), Watchers::any).await;
+        let had_watcher = subscriptions.watchers.any();
+        let listen = async {
+            // Election messages are more frequent than heartbeats, so they show sooner that no watcher runs.
+            let for_any = match visibility {
+                Visibility::WithOthers => ELECTION_PACE * 2 + MESSAGE_DELAY,
+                Visibility::WithoutOthers | Visibility::WrongAccount => for_heartbeat,
+            };
+            tokio::time::sleep_until(after(LISTEN_MIN)).await;
+            subscriptions.receive_until(after(for_any), Watchers::any).await;
+            if subscriptions.watchers.any() {
+                subscriptions.receive_until(after(for_heartbeat), Watchers::tell_enough).await;
+            }
+        };
+        let ((), cost) = tokio::join!(listen, self.failure_cost(had_watcher));
+        if had_watcher || !subscriptions.watchers.any() { cost } else { self.failure_cost(true).await }
     }
 
     /// Queries the servers as one run of `ok-to-stop --any` does, but reports nothing that could cause META_110.

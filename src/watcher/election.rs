@@ -78,6 +78,7 @@ use competing::CompetingWatchers;
 pub(crate) use message::{Audience, MESSAGE_VERSION, PeerMessage};
 use other_watchers::OtherWatchers;
 use replication::Replication;
+pub(crate) use timing::ELECTION_PACE;
 use timing::{ISOLATED_UNITS, SeededRng, Timing};
 
 /// How many other watchers the active watcher chooses as standbys.

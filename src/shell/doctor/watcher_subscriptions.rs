@@ -39,12 +39,12 @@ impl WatcherSubscriptions {
         }
     }
 
-    /// Handles messages until `until`, or until an active watcher has been found. Messages that are already
+    /// Handles messages until `until`, or until `is_enough` says so. Messages that are already
     /// queued are always handled, because they may reveal a second active watcher or a different version.
-    pub(super) async fn receive_until(&mut self, until: Instant) {
+    pub(super) async fn receive_until(&mut self, until: Instant, is_enough: fn(&Watchers) -> bool) {
         for _ in 0..MESSAGES_MAX {
             let next = self.subscribers.next();
-            let received = if self.watchers.tell_enough() {
+            let received = if is_enough(&self.watchers) {
                 next.now_or_never()
             } else {
                 timeout_at(until, next).await.ok()

@@ -20,6 +20,8 @@ use std::time::Duration;
 
 const LEASE_UNIT_MIN: Duration = Duration::from_millis(500);
 const LEASE_UNIT_MAX: Duration = Duration::from_secs(2);
+/// The longest time between two messages of an active watcher, a standby or a candidate.
+pub(crate) const ELECTION_PACE: Duration = Duration::from_secs(LEASE_UNIT_MAX.as_secs() / 2);
 /// How long a candidate waits for a better candidate to appear. The wait is doubled unless it was a standby.
 pub(super) const SETTLE: Duration = Duration::from_millis(150);
 /// A reserve responds to a candidate with an older replicated state after a random delay of up to this long,
