@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::requests::{HealthErrors, Request, Servers};
 use super::watcher_report::GroupNames;
 use crate::base::failure::Failure;
-use crate::observe::asset_snapshot::{AssetSnapshot, ListDetail};
+use crate::observe::asset_snapshot::{AssetSnapshot, ListDetail, TargetServer};
 use crate::observe::inventory::{
     ConsumersAhead, Inventories, Inventory, InventoryRefresh, RefreshResult, is_too_large,
 };
@@ -15,6 +15,9 @@ use crate::observe::view::{ClusterView, GroupView};
 /// The pauses before a command rechecks streams and consumers that look broken. They give a newly created
 /// stream time to get its replicas and a leader.
 const CONFIRM_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_millis(2_500)];
+
+/// The most replicas of streams and consumers that a command lists at once, at about 1 kB each before compression.
+const AT_ONCE_MAX: u64 = 20_000;
 
 /// Who refreshes the inventory.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -116,6 +119,18 @@ impl Progress {
     }
 }
 
+/// Returns how many servers `check` and `impact` may ask for their lists at once. A list delays its server's other
+/// replies, so that is only one unless every peer is healthy and the lists are small.
+pub(crate) fn servers_at_once(view: &ClusterView, is_healthy: bool) -> usize {
+    let is_whole = |group: &GroupView| group.led && group.size == Some(group.answering);
+    let targets = Vec::from_iter(view.groups.iter().flat_map(TargetServer::all_of));
+    let totals = targets
+        .iter()
+        .map(|it| it.totals.map_or(u64::MAX, |(streams, consumers)| streams.saturating_add(consumers)));
+    let is_small = totals.fold(0, u64::saturating_add) <= AT_ONCE_MAX;
+    if is_healthy && is_small && view.groups.iter().all(is_whole) { targets.len().max(1) } else { 1 }
+}
+
 /// The inventories that a command has collected.
 #[derive(Default)]
 pub(crate) struct Collected {
@@ -167,5 +182,29 @@ pub(crate) async fn confirm(
                 inventories.insert(refreshed.group, refreshed.inventory);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::rules::Rules;
+    use crate::observe::asset_snapshot::fixture::FakeCluster;
+    use crate::observe::view::{self, History};
+
+    #[test]
+    fn only_healthy_servers_with_small_lists_are_asked_at_once() {
+        let at_once = |dead: &[u8], streams: u64, is_healthy| {
+            let (mut cluster, mut history) = (FakeCluster::new(3, &[]), History::default());
+            cluster.dead.extend(dead);
+            let epoch = cluster.epoch(|number, now, timeout| history.plan(number, now, timeout));
+            let mut view = view::merge(&epoch, &mut history, &Rules::default());
+            for load in view.groups[0].peers.iter_mut().filter_map(|peer| peer.load.as_mut()) {
+                load.usage.streams = streams.into();
+            }
+            servers_at_once(&view, is_healthy)
+        };
+        assert_eq!(at_once(&[], 6_000, true), 3);
+        assert_eq!([at_once(&[], 7_000, true), at_once(&[3], 1, true), at_once(&[], 1, false)], [1; 3]);
     }
 }

@@ -118,6 +118,11 @@ impl Inspection {
         &self.observation.step.view
     }
 
+    /// Whether neither our polls, nor the health checks, nor a watcher show any fault.
+    pub(crate) fn is_calm(&self) -> bool {
+        self.is_ok() && self.watcher_alerts.is_empty() && !self.health.have_errors()
+    }
+
     fn is_ok(&self) -> bool {
         let Observation { step, alerts, .. } = &self.observation;
         Assessment::new(step, alerts).status == Status::Ok

@@ -32,7 +32,7 @@ async fn failure_with(permissions: &str) -> String {
         accounts: None,
     };
     link.client.publish("metawatch.watcher.inventory", "0".into()).await.unwrap();
-    let mut lister = AssetLister { link, reply_timeout: Duration::from_secs(30) };
+    let mut lister = AssetLister { link, reply_timeout: Duration::from_secs(30), at_once: 1 };
     lister
         .collect(AssetSnapshot::new(Stamp::new(0, 0)), &[target], ListDetail::Streams)
         .await

@@ -10,13 +10,16 @@ use serde_json::json;
 
 use super::faults::{ConsumerNode, HealthCheck, ReplicaHealthError, describe_wal_error};
 use super::reply::RaftReply;
-use super::{AssetKey, AssetSnapshot, TargetServer};
+use super::{AssetKey, AssetSnapshot, ListDetail, TargetServer};
 use crate::base::name::PeerId;
 use crate::observe::wire::healthz_can_deadlock;
 use crate::observe::wire::version::healthz_is_read_only;
 
 /// The maximum number of per-stream `HEALTHZ` requests in one server's health check.
 const STREAMS_MAX: usize = 256;
+
+/// Up to this many accounts, checking all of them is cheaper than listing the streams to see which accounts have any.
+const FEW_ACCOUNTS: u64 = 16;
 
 /// Which requests check a server's replicas. The choice depends on the server's version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +60,15 @@ impl HealthPlan {
     /// The `HEALTHZ` payload that checks only the meta group.
     pub(crate) const META_REQUEST: &str = r#"{"js-meta-only":true,"details":true}"#;
 
+    /// Returns the least that a group's servers must list for their health checks.
+    pub(crate) fn least_detail(group: &[TargetServer]) -> ListDetail {
+        let checks_all = |it: &TargetServer| {
+            it.health_method() == Ok(HealthMethod::Accounts)
+                && it.accounts.is_some_and(|count| count <= FEW_ACCOUNTS)
+        };
+        if group.iter().all(checks_all) { ListDetail::Accounts } else { ListDetail::Streams }
+    }
+
     /// Plans the health check of `target`. It uses all servers' stream lists in `snapshot`, because a replica
     /// that `target` failed to create appears only in the other servers' lists.
     pub(crate) fn new(target: &TargetServer, snapshot: &AssetSnapshot) -> Result<Self, String> {
@@ -70,6 +82,10 @@ impl HealthPlan {
                 groups.extend(asset.raft_group.clone().filter(|_| is_member).map(|name| (key.clone(), name)));
             }
         }
+        // A server that has streams but listed none was asked only for its accounts.
+        let unlisted = snapshot.servers.values().filter(|it| it.totals.0 > 0 && snapshot.assets.is_empty());
+        let accounts = unlisted.flat_map(|server| server.accounts.iter().flatten());
+        plan.raft_groups.extend(accounts.map(|account| (account.clone(), Vec::new())));
         Ok(plan)
     }
 
@@ -146,6 +162,34 @@ mod tests {
         let targets = TargetServer::all_of(&view::merge(&epoch, &mut history, &Rules::default()).groups[0]);
         let s1 = targets.iter().find(|target| target.name.as_str() == "s1").unwrap();
         HealthPlan::new(s1, &cluster.snapshot(AssetSnapshot::new(cluster.now), &targets))
+    }
+
+    #[test]
+    fn few_accounts_are_checked_without_listing_their_streams() {
+        let detail = |version, accounts| {
+            let (mut cluster, mut history) =
+                (FakeCluster { version, ..FakeCluster::new(3, &[]) }, History::default());
+            let epoch = cluster.epoch(|number, now, timeout| history.plan(number, now, timeout));
+            let view = view::merge(&epoch, &mut history, &Rules::default());
+            let mut targets = TargetServer::all_of(&view.groups[0]);
+            targets.iter_mut().for_each(|target| target.accounts = Some(1));
+            targets[2].accounts = accounts;
+            (HealthPlan::least_detail(&targets), targets)
+        };
+        for (version, accounts) in [("2.15.4", Some(17)), ("2.15.4", None), ("2.12.8", Some(1))] {
+            assert_eq!(detail(version, accounts).0, ListDetail::Streams, "{version} {accounts:?}");
+        }
+        let (detail, targets) = detail("2.15.4", Some(16));
+        assert_eq!(detail, ListDetail::Accounts);
+        // Only s2 has JetStream for the account B, which s1 must be asked about too.
+        let mut snapshot = AssetSnapshot::default();
+        for (target, id) in targets.iter().zip(["A", "B"]) {
+            let data = json!({"streams": 1, "consumers": 0, "meta_cluster": {}, "account_details": [{"id": id, "name": id}]});
+            let reply = json!({"server": {"id": target.run}, "data": data}).to_string();
+            snapshot.add(target, crate::observe::asset_snapshot::ApiReply::read(reply.as_bytes()));
+        }
+        let requests = HealthPlan::new(&targets[0], &snapshot).unwrap().account_requests();
+        assert_eq!(requests, ["A", "B"].map(|id| json!({"account": id, "details": true}).to_string()));
     }
 
     #[test]

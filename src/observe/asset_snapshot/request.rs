@@ -17,6 +17,8 @@ const LIST_BYTES: (u64, u64) = (256 << 10, 200);
 /// How much detail a `JSZ` request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ListDetail {
+    /// Only the accounts, at a cost that hardly grows with the number of streams.
+    Accounts,
     /// Streams only, which costs a server at most a third of the work of listing consumers too.
     Streams,
     Consumers,
@@ -106,8 +108,9 @@ impl TargetServer {
     /// Returns the `PING.JSZ` payload that asks this server to list its assets. The broadcast subject is used
     /// with a name filter, because the per-server subject would need another permission.
     pub(crate) fn list_request(&self, detail: ListDetail) -> String {
+        let listed = if detail == ListDetail::Accounts { "accounts" } else { "streams" };
         self.addressed(json!({
-            "streams": true,
+            listed: true,
             "consumer": detail >= ListDetail::Consumers,
             "config": detail == ListDetail::Configurations,
             // The limit counts accounts and defaults to 1,024. Pagination skips some accounts on 2.10.25.

@@ -16,7 +16,7 @@ use crate::decide::check::ASSETS_BROKEN;
 use crate::decide::watcher_report::NoResponse;
 use crate::inspect::Inspection;
 use crate::inspect::health::HealthChecks;
-use crate::observe::asset_snapshot::TargetServer;
+use crate::observe::asset_snapshot::{HealthPlan, TargetServer};
 use crate::pipeline::Step;
 use crate::present::assets::AssetOverview;
 use crate::present::report::{CheckReport, Report, json, nagios, prometheus, text};
@@ -168,7 +168,9 @@ async fn check_health(
     let checks = async {
         // A server that gets no health check need not list its streams for one.
         let checked = Vec::from_iter(targets.iter().filter(|it| it.health_method().is_ok()).cloned());
-        let mut results = health::list_and_check(handle, &checked, Clock::new(), HEALTH_TIMEOUT).await;
+        let mut results =
+            health::list_and_check(handle, &checked, HealthPlan::least_detail, Clock::new(), HEALTH_TIMEOUT)
+                .await;
         let check = |target: &TargetServer| {
             target.health_method()?;
             results.by_server.remove(&target.run).ok_or("it has the ID of another server")?.check

@@ -85,6 +85,8 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));
         }
         let mut servers = Connections::new(&connection, &flags.prefix, Clock::new());
+        servers.at_once =
+            inventory::servers_at_once(&step.view, !step.has_problem() && watcher.alerts.is_empty());
         let Collected { inventories, has_watcher } =
             inventory::collect(&mut servers, &step.view, &watcher.names).await;
         let reports = listing::reports(&step, &alerts, &inventories);

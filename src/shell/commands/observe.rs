@@ -65,6 +65,7 @@ pub(super) fn list(
     };
     block_on(async {
         let mut servers = Connections::new(config, &prefix, Clock::new());
+        servers.at_once = inventory::servers_at_once(inspection.view(), inspection.is_calm());
         let collected = inventory::collect(&mut servers, inspection.view(), &inspection.group_names);
         let Ok(Collected { inventories: mut listed, .. }) = timeout(limit(), collected).await else {
             report::warn("the servers did not list their streams in time: see `metawatch impact`");

@@ -1,5 +1,5 @@
-//! Requests the lists of streams and consumers, compressed and from one server at a time. Only
-//! [`AssetLister::sample`] queries several servers at once.
+//! Requests the lists of streams and consumers, compressed. Several servers are asked at once only for
+//! a sample, or by a command that has found all of them healthy.
 //!
 //! A server disconnects a client whose backlog exceeds `max_pending`, so a large reply could interrupt
 //! polling. The lists therefore use a separate connection. They are also decoded on another thread, so that
@@ -25,8 +25,7 @@ use crate::base::name::Name;
 use crate::base::number::bytes;
 use crate::decide::diagnosis::Question;
 use crate::observe::asset_snapshot::{
-    ApiReply, AssetKey, AssetListReply, AssetSnapshot, Gateways, ListDetail, RaftzSupport, Sample,
-    SampleScope, TargetServer,
+    ApiReply, AssetKey, AssetSnapshot, Gateways, ListDetail, RaftzSupport, Sample, SampleScope, TargetServer,
 };
 use crate::observe::replication::SAMPLE_PAUSE;
 
@@ -45,6 +44,8 @@ pub(crate) struct AssetLister {
     pub(crate) link: Link,
     /// How long to wait for each reply.
     pub(crate) reply_timeout: Duration,
+    /// How many servers are asked for their lists at once.
+    pub(crate) at_once: usize,
 }
 
 impl AssetLister {
@@ -55,17 +56,30 @@ impl AssetLister {
         targets: &[TargetServer],
         detail: ListDetail,
     ) -> AssetSnapshot {
-        for target in targets {
-            let reply = match self.check_list_fits(target).await {
-                Ok(()) => self.list(target, detail).await,
-                Err(why) => {
-                    snapshot.skipped.insert(target.peer);
-                    Err(why)
+        for chunk in targets.chunks(self.at_once) {
+            let mut fitting = Vec::new();
+            for target in chunk {
+                match self.check_list_fits(target).await {
+                    Ok(()) => fitting.push(target.clone()),
+                    Err(why) => {
+                        snapshot.skipped.insert(target.peer);
+                        snapshot.add(target, Err(why));
+                    }
                 }
-            };
-            let target = target.clone();
+            }
+            let replies = self
+                .request_each(
+                    PING_JSZ,
+                    fitting.iter().map(|it| (&it.run, vec![it.list_request(detail)])).collect(),
+                )
+                .await;
             snapshot = run_blocking(move || {
-                snapshot.add(&target, reply);
+                for (target, replies) in fitting.iter().zip(replies) {
+                    snapshot.add(
+                        target,
+                        replies.and_then(|mut it| it.pop().ok_or_else(|| "no reply".to_owned())),
+                    );
+                }
                 snapshot
             })
             .await;
@@ -106,14 +120,19 @@ impl AssetLister {
     /// Requests the number of voters in each stream's and consumer's Raft group, and adds them to `snapshot`.
     /// Stops at the first failure, because the other servers would probably fail in the same way.
     pub(super) async fn count_voters(&mut self, snapshot: &mut AssetSnapshot, targets: &[TargetServer]) {
-        for target in targets.iter().filter(|target| target.raftz() != RaftzSupport::Absent) {
+        let targets = Vec::from_iter(targets.iter().filter(|target| target.raftz() != RaftzSupport::Absent));
+        for chunk in targets.chunks(self.at_once) {
             if snapshot.raftz_failure.is_some() || !snapshot.failures.is_empty() {
                 return;
             }
-            let accounts = snapshot.replicated_accounts(target.peer);
-            let payloads = accounts.iter().map(|account| target.voters_request(account)).collect();
-            let replies = self.request_all(&Question::Raft.subject(), payloads, &target.run).await;
-            snapshot.add_voters(target, accounts, replies);
+            let accounts = Vec::from_iter(chunk.iter().map(|it| snapshot.replicated_accounts(it.peer)));
+            let requests = chunk.iter().zip(&accounts).map(|(target, accounts)| {
+                (&target.run, accounts.iter().map(|account| target.voters_request(account)).collect())
+            });
+            let replies = self.request_each(&Question::Raft.subject(), requests.collect()).await;
+            for ((target, accounts), replies) in chunk.iter().zip(accounts).zip(replies) {
+                snapshot.add_voters(target, accounts, replies);
+            }
         }
     }
 
@@ -187,12 +206,6 @@ impl AssetLister {
         Ok(())
     }
 
-    /// Requests one server's streams and consumers.
-    async fn list(&mut self, target: &TargetServer, detail: ListDetail) -> Result<AssetListReply, String> {
-        let replies = self.request_all(PING_JSZ, vec![target.list_request(detail)], &target.run).await?;
-        replies.into_iter().next().ok_or_else(|| "no reply".to_owned())
-    }
-
     /// Whether to request these servers' asset lists with gzip. Compression more than doubles a server's work, so
     /// it is used only for large lists and for servers outside our cluster.
     fn needs_gzip(&self, targets: &[&TargetServer], detail: ListDetail) -> bool {
@@ -214,15 +227,26 @@ impl AssetLister {
         payloads: Vec<String>,
         run: &Name,
     ) -> Result<Vec<ApiReply<D>>, String> {
+        self.request_each(subject, vec![(run, payloads)]).await.pop().unwrap_or(Ok(Vec::new()))
+    }
+
+    /// Does the same as [`Self::request_all`] for several servers at once.
+    async fn request_each<D: DeserializeOwned + Send + 'static>(
+        &mut self,
+        subject: &str,
+        requests: Vec<(&Name, Vec<String>)>,
+    ) -> Vec<Result<Vec<ApiReply<D>>, String>> {
         while self.link.events.try_recv().is_ok() {}
-        let (client, reply_timeout) = (self.link.client.clone(), self.reply_timeout);
-        let requests = stream::iter(payloads)
-            .map(|payload| send_request(&client, subject, payload, run, true, reply_timeout));
-        let replies = requests.buffered(CONCURRENCY).try_collect();
+        let (client, reply_timeout, count) = (&self.link.client.clone(), self.reply_timeout, requests.len());
+        let mut replies = Vec::new();
+        for (run, payloads) in requests {
+            let send = move |payload| send_request(client, subject, payload, run, true, reply_timeout);
+            replies.push(stream::iter(payloads).map(send).buffered(CONCURRENCY).try_collect());
+        }
         tokio::select! {
             biased;
-            replies = replies => replies,
-            why = self.connection_failure(subject) => Err(why),
+            replies = join_all(replies) => replies,
+            why = self.connection_failure(subject) => (0..count).map(|_| Err(why.clone())).collect(),
         }
     }
 

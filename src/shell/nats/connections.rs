@@ -48,6 +48,8 @@ pub(crate) struct Connections<'a> {
     /// The subject prefix of the watchers.
     prefix: &'a str,
     pub(crate) known_alerts: Option<KnownAlerts<'a>>,
+    /// How many servers are asked for their lists at once.
+    pub(crate) at_once: usize,
     /// Where a watcher's inventory gets its connection.
     pub(super) renewed: Option<RenewedLink>,
     poller: Option<(FailoverHandle, Poller)>,
@@ -116,7 +118,16 @@ impl Servers for Connections<'_> {
 impl<'a> Connections<'a> {
     pub(crate) fn new(config: &ConnectConfig, prefix: &'a str, clock: Clock) -> Self {
         let config = config.clone();
-        Self { config, clock, prefix, known_alerts: None, renewed: None, poller: None, lister: None }
+        Self {
+            config,
+            clock,
+            prefix,
+            known_alerts: None,
+            at_once: 1,
+            renewed: None,
+            poller: None,
+            lister: None,
+        }
     }
 
     async fn poller(&mut self) -> Result<&mut (FailoverHandle, Poller), Failure> {
@@ -147,7 +158,11 @@ impl<'a> Connections<'a> {
                 connect(&ConnectConfig { preferred, ..self.config.clone() }, Retry::Once).await?
             }
         };
-        Ok(self.lister.insert(AssetLister { link, reply_timeout: self.config.timeout }))
+        Ok(self.lister.insert(AssetLister {
+            link,
+            reply_timeout: self.config.timeout,
+            at_once: self.at_once,
+        }))
     }
 
     async fn epoch(

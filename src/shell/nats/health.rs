@@ -226,23 +226,25 @@ pub(super) async fn round(
         Err(failure) => (links.take_previous(), Some(failure.message)),
     };
     let Some(link) = link else { return HealthResponses { connect_failure, ..HealthResponses::default() } };
-    let responses = list_and_check(&link.failover_handle(), &round.targets, clock, limit).await;
+    let responses =
+        list_and_check(&link.failover_handle(), &round.targets, |_| ListDetail::Streams, clock, limit).await;
     links.keep(link);
     HealthResponses { connect_failure, ..responses }
 }
 
-/// Lists the streams of these servers and checks their health. Listing consumers is more expensive, so the
+/// Lists each group in this `detail`, and checks its servers' health. Listing consumers is more expensive, so the
 /// check is repeated with them only if `HealthCheck::need_consumers` requires it.
 pub(crate) async fn list_and_check(
     link: &FailoverHandle,
     targets: &[TargetServer],
+    detail: fn(&[TargetServer]) -> ListDetail,
     clock: Clock,
     limit: Duration,
 ) -> HealthResponses {
     let requester = Requester::new(link.clone(), limit);
     let mut results = HealthResponses::default();
     for group in targets.chunk_by(|one, next| one.group == next.group) {
-        let (mut first, snapshot) = requester.check_group(group, ListDetail::Streams, clock).await;
+        let (mut first, snapshot) = requester.check_group(group, detail(group), clock).await;
         let streams = run_blocking(move || StreamRecords::of_listing(&snapshot)).await;
         results.streams.insert(group[0].group.clone(), streams);
         let checks = group
