@@ -11,7 +11,7 @@
 
 pub use crate::base::rejection::Rejection;
 pub use crate::message::{
-    ActiveAlert, Advice, AffectedAsset, AssetImpact, Availability, CatchUp, CatchUpState, Cause, CauseKind,
-    Diagnosis, DiagnosisKind, Event, EventEpoch, EventGroup, EventPeer, Evidence, Grounds, Heartbeat,
-    ImpactCounts, Measure, Monitor, PageChange, Pager, Reason, Severity, State, Status, Unit,
+    ActiveAlert, Advice, AdviceKind, AffectedAsset, AssetImpact, Availability, CatchUp, CatchUpState, Cause,
+    CauseKind, Diagnosis, DiagnosisKind, Event, EventEpoch, EventGroup, EventPeer, Evidence, Grounds,
+    Heartbeat, ImpactCounts, Measure, Monitor, PageChange, Pager, Reason, Severity, State, Status, Unit,
 };

@@ -34,6 +34,7 @@ impl Advice {
     /// Adds connection and credential flags to the command, if it is a `nats` CLI command.
     #[must_use]
     pub(crate) fn with_login(mut self, flags: &str) -> Self {
+        self.kind = self.kind();
         if let Some(rest) = self.command.as_deref().and_then(|command| command.strip_prefix("nats ")) {
             // If the command already has its own `--server`, drop that flag from the connection flags.
             let flags = match flags.split_once("--server ").filter(|_| rest.starts_with("--server ")) {
@@ -48,16 +49,6 @@ impl Advice {
         self
     }
 
-    /// Whether this step warns against an action that destroys data, so that it must not be cut off.
-    pub(crate) fn is_warning(&self) -> bool {
-        self.is_restart_warning() || self.is_removal_warning()
-    }
-
-    /// Whether the command is `metawatch explain`, which prints the runbook.
-    pub(crate) fn is_runbook(&self) -> bool {
-        self.command.as_ref().is_some_and(|command| command.starts_with("metawatch explain "))
-    }
-
     /// Adds connection flags to the command, if it is a `metawatch` command that connects to the servers.
     pub(crate) fn add_own_flags(&mut self, flags: &str) {
         let connects = !self.is_runbook() && !flags.is_empty();
@@ -69,11 +60,11 @@ impl Advice {
 
 /// Suggests a `metawatch` command, which works with the watcher's own credentials.
 fn run_metawatch(action: &str, arguments: &str) -> Advice {
-    Advice { action: action.to_owned(), command: Some(format!("metawatch {arguments}")) }
+    Advice { action: action.to_owned(), command: Some(format!("metawatch {arguments}")), kind: None }
 }
 
 fn instruct(action: impl Into<String>) -> Advice {
-    Advice { action: action.into(), command: None }
+    Advice { action: action.into(), command: None, kind: None }
 }
 
 /// Suggests a `nats` command. The text calls for a system account admin, because the watcher's user is not
@@ -87,7 +78,7 @@ fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
     } else {
         format!("{action} (as a system account admin)")
     };
-    Advice { action, command: Some(command.into()) }
+    Advice { action, command: Some(command.into()), kind: None }
 }
 
 /// Advises restarting a server that still works. `condition` starts the sentence, as in "if it falls further

@@ -13,7 +13,7 @@ use crate::base::code;
 use crate::base::name::PeerId;
 use crate::base::rules::{Basis, Limits, Rules};
 use crate::base::stamp::{Stamp, parse_wall_ns};
-use crate::message::{Advice, CauseKind, Grounds, Severity, State};
+use crate::message::{Advice, AdviceKind, CauseKind, Grounds, Severity, State};
 use crate::observe::view::{Answer, ClusterView, GroupView, History};
 
 /// The causes and advice that a CLI command has taken from a running watcher's alerts, in place of its own.
@@ -81,7 +81,7 @@ pub(crate) fn is_missed(
         let theirs = &alert.explanation.advice;
         check.about == Subject::Condition
             && !theirs.is_empty()
-            && own_advice().iter().chain(theirs).any(Advice::is_removal_warning)
+            && own_advice().iter().chain(theirs).any(|step| step.is(AdviceKind::RemovalWarning))
     };
     own_severity.is_none_or(|own| own < alert.severity || (own == alert.severity && is_about_removal()))
 }

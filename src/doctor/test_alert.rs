@@ -87,6 +87,7 @@ impl TestAlert<'_> {
             advice: vec![Advice {
                 action: "no action is needed, because the test alert resolves itself".to_owned(),
                 command: None,
+                kind: None,
             }],
             notes: Vec::new(),
             left_out: BTreeMap::new(),
@@ -102,6 +103,7 @@ impl TestAlert<'_> {
             monitor,
             description: None,
             explain: None,
+            topic: None,
             rule: None,
             impact: None,
             local_impact: None,

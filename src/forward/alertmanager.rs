@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::delivery_log::Delivered;
 use super::identity::AlertIdentity;
-use super::notification::Annotations;
+use super::notification::{Annotations, TOPIC};
 use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
 use crate::base::stamp::Stamp;
@@ -43,7 +43,7 @@ const POST_MAX: usize = 64;
 #[derive(Serialize)]
 struct Alert<'a> {
     labels: &'a AlertIdentity,
-    annotations: PostedAnnotations<'a>,
+    annotations: PostedAnnotations,
     #[serde(rename = "startsAt")]
     starts_at: String,
     #[serde(rename = "endsAt")]
@@ -55,9 +55,9 @@ struct Alert<'a> {
 }
 
 #[derive(Serialize)]
-struct PostedAnnotations<'a> {
+struct PostedAnnotations {
     #[serde(flatten)]
-    saved: &'a Annotations,
+    saved: Annotations,
     #[serde(skip_serializing_if = "Option::is_none")]
     runbook_url: Option<String>,
 }
@@ -258,8 +258,9 @@ impl PostedStates {
             let latest = min_by_key(end, earlier, |at| at.wall_ns());
             let start = if alert.since.wall_ns() > latest.wall_ns() { latest } else { alert.since };
             let (starts_at, ends_at) = (start.to_string(), end.to_string());
-            let link = runbook_url.and_then(|base| base.link(alert.annotations.get("explain")?));
-            let annotations = PostedAnnotations { saved: &alert.annotations, runbook_url: link.clone() };
+            let mut saved = alert.annotations.clone();
+            let link = saved.remove(TOPIC).and_then(|topic| runbook_url?.link(&topic));
+            let annotations = PostedAnnotations { saved, runbook_url: link.clone() };
             Alert { labels: &alert.identity, annotations, starts_at, ends_at, generator_url: link }
         });
         // A list of strings can always be serialized.

@@ -9,7 +9,7 @@ use super::alertmanager::{AlertmanagerAlert, AlertmanagerAlerts};
 use super::document::Document;
 use super::identity::AlertIdentity;
 use super::message::already_over_summary;
-use super::notification::{Annotations, Notification};
+use super::notification::{Annotations, Notification, TOPIC};
 use super::receiver::{Receiver, alertmanagers};
 use super::{ALERTS_MAX, RETRIGGER_INTERVAL};
 use crate::base::code;
@@ -333,7 +333,13 @@ impl Alerts {
     }
 
     pub(super) fn restore(&mut self, saved: Vec<SavedAlertmanagerAlert>, now: Stamp) {
-        for saved in saved.into_iter().take(ALERTS_MAX) {
+        for mut saved in saved.into_iter().take(ALERTS_MAX) {
+            // 2.0.0 and earlier have saved the topic only as the end of the command.
+            if let Some(topic) =
+                saved.annotations.get("explain").map(|it| it.trim_prefix("metawatch explain ").to_owned())
+            {
+                saved.annotations.entry(TOPIC.into()).or_insert(topic);
+            }
             self.changes += 1;
             let (identity, since) = (saved.identity, Stamp::at_wall(saved.since_ns, now));
             let mut alert = AlertmanagerAlert::new(identity.clone(), saved.annotations, since, self.changes);

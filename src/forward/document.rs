@@ -142,7 +142,9 @@ pub(super) struct EventFields {
     #[serde(deserialize_with = "if_known")]
     pub(super) advice: Vec<Advice>,
     #[serde(deserialize_with = "if_known")]
-    pub(super) explain: String,
+    explain: String,
+    #[serde(deserialize_with = "if_known")]
+    topic: Option<String>,
     pub(super) impact: Option<Impact>,
     pub(super) local_impact: Option<Impact>,
     pub(super) possible_impact: Option<Impact>,
@@ -174,6 +176,13 @@ impl Named {
 }
 
 impl EventFields {
+    /// Returns the section of the runbook entry, if the event names a valid one.
+    pub(super) fn topic(&self) -> Option<&str> {
+        // The events that 2.0.0 and earlier have stored have it only as the fourth word of `explain`.
+        let topic = self.topic.as_deref().or_else(|| self.explain.splitn(4, ' ').nth(3))?;
+        topic.chars().all(|it| it.is_ascii_lowercase() || it == '_').then_some(topic)
+    }
+
     /// Whether the event resolves its alert because the peer was removed. Unlike a recovery, that comes with
     /// advice.
     pub(super) fn is_removal(&self) -> bool {

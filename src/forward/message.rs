@@ -68,6 +68,9 @@ pub(crate) struct Message {
     advice: Vec<String>,
     /// The `metawatch explain` command for an open alert.
     pub(super) explain: String,
+    /// For an open alert: its check and the section of the runbook entry, separated by a space.
+    #[serde(skip)]
+    pub(super) topic: String,
     /// The link to the runbook entry that `explain` prints.
     runbook_url: String,
     /// The first line of a chat message, such as `CRITICAL: prod: s3 crashed.`
@@ -132,7 +135,9 @@ impl Message {
             } else {
                 &message.check
             };
-            message.explain = explain_command(check, Some(message.topic()));
+            let section = document.event().and_then(EventFields::topic).unwrap_or(&message.cause);
+            (message.explain, message.topic) =
+                (explain_command(check, Some(section)), format!("{check} {section}"));
         }
         message.details = message.lines(is_over);
         message
@@ -140,7 +145,7 @@ impl Message {
 
     /// Adds the link to the runbook, if the alert is open.
     pub(crate) fn with_link(self, base: Option<&RunbookUrl>) -> Self {
-        Self { runbook_url: base.and_then(|base| base.link(&self.explain)).unwrap_or_default(), ..self }
+        Self { runbook_url: base.and_then(|base| base.link(&self.topic)).unwrap_or_default(), ..self }
     }
 
     /// Creates a message from the fields that every kind of document has.
@@ -182,6 +187,7 @@ impl Message {
             is_local: false,
             advice: Vec::new(),
             explain: String::new(),
+            topic: String::new(),
             runbook_url: String::new(),
             headline: clipped(&headline, HEADLINE_MAX),
             details: Vec::new(),
@@ -236,15 +242,6 @@ impl Message {
             && self.down == earlier.down
             && self.advice == earlier.advice
             && flaps(self) == flaps(earlier)
-    }
-
-    /// Returns the runbook topic for this alert. The topic can't always be derived from the event's `cause`,
-    /// so the `explain` field is read too.
-    fn topic(&self) -> &str {
-        let command = explain_command(&self.check, None);
-        let own = self.document.event().and_then(|it| it.explain.strip_prefix(&command)?.strip_prefix(' '));
-        own.filter(|topic| topic.chars().all(|it| it.is_ascii_lowercase() || it == '_'))
-            .unwrap_or(&self.cause)
     }
 
     /// Returns the lines below the headline. The advice comes last, because it can be so long that a chat

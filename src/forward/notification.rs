@@ -17,6 +17,9 @@ use crate::publish::event::summary_parts::{HEADLINE_MAX, SummaryParts, clipped};
 
 const TEXT_MAX: usize = 8 << 10;
 
+/// The key under which the annotations keep the runbook topic. It is posted only as a link.
+pub(super) const TOPIC: &str = "topic";
+
 /// The annotations of an Alertmanager alert.
 pub(super) type Annotations = BTreeMap<Cow<'static, str>, String>;
 
@@ -367,12 +370,13 @@ pub(super) fn system_name(heartbeat: &Heartbeat) -> String {
 }
 
 fn annotations(document: &Document, title: &str, incident: &str) -> Annotations {
-    let Message { summary, description, impact, explain, .. } = &Message::new(document, false);
+    let Message { summary, description, impact, explain, topic, .. } = &Message::new(document, false);
     let given = [
         ("summary", summary.as_str()),
         ("details", description),
         ("impact", impact),
         ("explain", explain),
+        (TOPIC, topic),
         ("title", title),
         ("incident", incident),
     ];

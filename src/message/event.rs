@@ -131,6 +131,9 @@ pub struct Event {
     /// The command that explains the check and what to do; absent once the alert is resolved.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub explain: Option<String>,
+    /// The section of the check's runbook entry that `explain` names, which can be more specific than `cause.kind`.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub topic: Option<String>,
     /// The row of the check's rule table that gave the verdict, as in `crashed`.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub rule: Option<String>,

@@ -75,14 +75,3 @@ pub enum DiagnosisKind {
     /// The server's write-ahead log has failed.
     LogFailed,
 }
-
-/// One recommended step for the operator.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Advice {
-    /// What to do, as human-readable text.
-    #[serde(rename = "do")]
-    pub action: String,
-    /// The exact command, where there is one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub command: Option<String>,
-}

@@ -15,7 +15,6 @@ mod churn;
 mod cluster;
 mod commands;
 mod faults;
-#[expect(dead_code, reason = "the fleet benchmark uses the rest")]
 mod figures;
 mod fuzz;
 mod inventory;

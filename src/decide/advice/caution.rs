@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::unsafe_version::upgrade_first;
 use super::{AdviceContext, for_finding};
 use crate::decide::check::{Finding, ProbableCause};
-use crate::message::{Advice, CauseKind};
+use crate::message::{AdviceKind, CauseKind};
 
 /// What not to do yet, because it can destroy data.
 // A later variant includes the earlier ones. The effect of a reload was measured on 2.10.25 to 2.15.4.
@@ -28,7 +28,7 @@ impl Caution {
     pub(crate) fn of(finding: &Finding, context: AdviceContext<'_>) -> Option<Self> {
         // A server that was removed gets other advice, but would delete its streams too.
         let may_lack_meta_log = finding.cause() == Some(CauseKind::JetstreamDisabled)
-            || for_finding(finding, context).iter().any(Advice::is_restart_warning);
+            || for_finding(finding, context).iter().any(|step| step.is(AdviceKind::RestartWarning));
         let causes =
             [ProbableCause::CannotWrite, ProbableCause::ReplicasCannotWrite, ProbableCause::Standalone];
         let loses_messages = finding.problem.has_write_errors

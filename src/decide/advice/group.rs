@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use super::condition::for_condition;
 use super::meta_log::warn_first;
 use super::removal::before_network_repair;
-use super::{instruct, list, raft, run, run_metawatch};
+use super::{instruct, list, raft, run};
 use crate::base::name::Name;
 use crate::base::text::join_some;
 use crate::decide::check::clusters::describe;
 use crate::decide::check::unreachable::{may_work_elsewhere, names, silent};
-use crate::message::{Advice, CauseKind, Diagnosis, DiagnosisKind};
+use crate::message::{Advice, AdviceKind, CauseKind, Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, GroupView};
 
 /// The facts about a meta group that determine the advice.
@@ -115,10 +115,10 @@ pub(super) fn with_copy_step(group: &GroupView, mut steps: Vec<Advice>) -> Vec<A
     if group.size.is_some_and(|size| group.answering >= size) {
         steps = vec![do_not_remove_peers()];
     }
-    steps.retain(|step| !step.is_rescue());
+    steps.retain(|step| !step.is(AdviceKind::Rescue));
     let action = "copy the store of each server that cannot write before you unmount a disk, reboot or delete a \
                   pod, or streams can lose their latest messages. Follow these steps";
-    steps.insert(0, run_metawatch(action, "explain several-disks"));
+    steps.insert(0, AdviceKind::SaveStores.step(action));
     steps
 }
 
@@ -129,20 +129,13 @@ fn do_not_remove_peers() -> Advice {
 
 /// Advises lowering the quorum as a last resort (nats-server, `server/raft.go`, `RescueQuorum`).
 fn rescue() -> Advice {
-    run(
+    let step = run(
         "only if those servers are lost for good, lower the quorum for 5 minutes (nats-server 2.15 or \
          later). Changes that only they stored are lost, and if they are still running, the group can split \
          in two. Read `metawatch explain META_006` first, because you must then remove their peers",
-        "nats server cluster rescue",
-    )
-}
-
-impl Advice {
-    /// Whether this advice lowers the quorum. Only the end of the command is compared, because connection
-    /// flags may have been inserted.
-    pub(crate) fn is_rescue(&self) -> bool {
-        self.command.as_ref().is_some_and(|command| command.ends_with(" server cluster rescue"))
-    }
+        AdviceKind::Rescue.command(),
+    );
+    Advice { kind: Some(AdviceKind::Rescue), ..step }
 }
 
 /// Returns the advice for a group that cannot work.
@@ -185,7 +178,7 @@ fn for_outage(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
             // The unreachable peers may have a quorum, in which case lowering the quorum with
             // `nats server cluster rescue` would cause a split brain.
             let mut back = for_outage(CauseKind::TooFewMembers, case);
-            back.retain(|advice| !advice.is_rescue());
+            back.retain(|advice| !advice.is(AdviceKind::Rescue));
             check_own_routes(None).into_iter().chain(back).collect()
         }
         CauseKind::LeaderAlone => for_a_lone_leader(),

@@ -6,23 +6,21 @@
 
 use super::instruct;
 use crate::message::Advice;
+use crate::message::AdviceKind::{Rescue, RestartWarning};
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, ServerView};
-
-const COMMAND: &str = "metawatch explain meta-log";
 
 const WARNING: &str =
     "do not restart, reload or enlarge a volume yet, because that can delete every stream. Read this first";
 
 pub(crate) fn restart_warning() -> Advice {
-    let action = format!("if most servers have JetStream disabled, {WARNING}");
-    Advice { action, command: Some(COMMAND.to_owned()) }
+    RestartWarning.step(format!("if most servers have JetStream disabled, {WARNING}"))
 }
 
 /// Returns the warning for a group that has no leader, and in which a quorum runs without its meta log.
 pub(super) fn for_empty_meta_logs() -> Advice {
     let action = "most servers have streams but an empty meta log, so do not start, restart, reload or reconnect any \
                   server yet, because they delete every stream once they elect a leader. Read this first";
-    Advice { action: action.to_owned(), command: Some(COMMAND.to_owned()) }
+    RestartWarning.step(action)
 }
 
 /// Returns the advice for servers that have already restarted without their meta log.
@@ -30,22 +28,16 @@ pub(super) fn for_deleted_orphans() -> Vec<Advice> {
     let action = "do not restart or reload any other server, because it may hold the last copy of these streams, and \
                   would delete it too. Copy every store, and restore the streams with these steps";
     vec![
-        Advice { action: action.to_owned(), command: Some(COMMAND.to_owned()) },
+        RestartWarning.step(action),
         instruct(
             "if no store or copy has a stream any more, tell its owners. See `metawatch explain META_109`",
         ),
     ]
 }
 
-impl Advice {
-    pub(crate) fn is_restart_warning(&self) -> bool {
-        self.command.as_deref() == Some(COMMAND)
-    }
-}
-
 /// Begins the advice with the warning. Also drops a rescue, which is only for servers that are lost.
 pub(super) fn warn_first(mut steps: Vec<Advice>) -> Vec<Advice> {
-    steps.retain(|step| !step.is_restart_warning() && !step.is_rescue());
+    steps.retain(|step| !step.is(RestartWarning) && !step.is(Rescue));
     steps.insert(0, restart_warning());
     steps
 }
@@ -68,7 +60,8 @@ pub(crate) fn may_all_be_disabled(view: &ClusterView) -> bool {
 
 /// Returns the warning for a command that finds no meta group.
 pub(crate) fn note_without_a_group(view: &ClusterView) -> Option<String> {
-    may_all_be_disabled(view).then(|| format!("if these servers had streams, {WARNING}: {COMMAND}"))
+    may_all_be_disabled(view)
+        .then(|| format!("if these servers had streams, {WARNING}: {}", RestartWarning.command()))
 }
 
 fn is_clustered_without_jetstream(server: &ServerView) -> bool {

@@ -21,7 +21,7 @@ use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, Finding, Impact, ProbableCause, Subject, Verdict};
 use crate::decide::impact::AssetReport;
-use crate::message::{Advice, CauseKind, Diagnosis};
+use crate::message::{Advice, AdviceKind, CauseKind, Diagnosis};
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
 
 /// The inputs for choosing advice, besides the finding.
@@ -50,7 +50,7 @@ pub(crate) fn for_finding(finding: &Finding, context: AdviceContext<'_>) -> Vec<
     // META_007 can report a removal without a majority before the quorum counts as lost.
     let can_rescue = finding.check != code::META_007 && context.responders.can_rescue;
     let mut steps = on_any_version(finding, context);
-    steps.retain(|step| can_rescue || !step.is_rescue());
+    steps.retain(|step| can_rescue || !step.is(AdviceKind::Rescue));
     if finding.problem.has_write_errors {
         steps = with_copy_step(context.group, steps);
     }
@@ -67,7 +67,7 @@ pub(crate) fn for_finding(finding: &Finding, context: AdviceContext<'_>) -> Vec<
         steps.splice(..0, keep_away(&RemovedNames::of(&context.group.removed)));
     }
     // Steps about a partition may have been inserted above the warning.
-    let needs_warning = steps.iter().any(Advice::is_restart_warning)
+    let needs_warning = steps.iter().any(|step| step.is(AdviceKind::RestartWarning))
         || (is_group_down && may_have_disabled_peers(context.view, context.group));
     // The advice for deleted orphans has its own warning.
     let is_too_late = finding.problem.probable_cause == Some(ProbableCause::OrphansDeleted);
@@ -170,11 +170,8 @@ fn for_blocked_stops() -> Vec<Advice> {
 fn for_disabled_account() -> Vec<Advice> {
     vec![
         run_metawatch("list the stopped streams, and their account", "impact"),
-        run_metawatch(
-            "enable JetStream for that account again, and restart the servers one at a time, because a reload does \
-             not start its streams. If the account was retired on purpose, purge it instead. Follow these steps",
-            "explain account",
-        ),
+        AdviceKind::EnableAccount.step("enable JetStream for that account again, and restart the servers one at a time, because a reload does \
+             not start its streams. If the account was retired on purpose, purge it instead. Follow these steps"),
     ]
 }
 
@@ -212,10 +209,8 @@ fn for_write_error(server: &str) -> Vec<Advice> {
             "if the disk of {server} is read-only or failing, copy its store before you unmount it, reboot or \
              delete the pod, or R1 streams lose their latest messages"
         )),
-        run_metawatch(
-            "repair and restart the server with these steps, because it never retries the write",
-            "explain write-error",
-        ),
+        AdviceKind::RepairDisk
+            .step("repair and restart the server with these steps, because it never retries the write"),
     ]
 }
 
@@ -243,7 +238,7 @@ fn for_standalone(name: &str) -> Vec<Advice> {
         "save what clients have published to {name} before you restart it with its `cluster` block, because it \
          can delete those messages when it rejoins. Follow these steps"
     );
-    vec![run_metawatch(&action, "explain standalone")]
+    vec![AdviceKind::SaveStandalone.step(action)]
 }
 
 fn for_lost_contact(name: &str) -> Vec<Advice> {

@@ -4,24 +4,14 @@ use super::instruct;
 use crate::decide::check::removal::{RemovedNames, may_have_missed_removal};
 use crate::decide::check::unreachable::{names, our_side};
 use crate::decide::check::{Finding, ProbableCause};
+use crate::message::AdviceKind::RemovalWarning;
 use crate::message::{Advice, CauseKind};
 use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
-
-const COMMAND: &str = "metawatch explain rejoin";
-
-impl Advice {
-    pub(crate) fn is_removal_warning(&self) -> bool {
-        self.command.as_deref() == Some(COMMAND)
-    }
-}
 
 /// Returns the warning about servers that are known to be removed, if there are any.
 pub(crate) fn keep_away(removed: &RemovedNames) -> Option<Advice> {
     let which = removed.choose("it", "one");
-    Some(Advice {
-        action: format!("{}. To bring {which} back, follow these steps", warning(removed)?),
-        command: Some(COMMAND.to_owned()),
-    })
+    Some(RemovalWarning.step(format!("{}. To bring {which} back, follow these steps", warning(removed)?)))
 }
 
 fn warning(removed: &RemovedNames) -> Option<String> {
@@ -69,7 +59,7 @@ pub(super) fn warning_for(result: &Finding, group: &GroupView) -> Option<Advice>
                       server must not reach the others with its old store, or it deletes the only copy of its R1 \
                       streams";
         (follows_removals && may_have_missed_removal(result, group))
-            .then(|| Advice { action: action.to_owned(), command: Some(COMMAND.to_owned()) })
+            .then(|| RemovalWarning.step(action))
     })
 }
 
@@ -78,7 +68,8 @@ pub(super) fn warning_for(result: &Finding, group: &GroupView) -> Option<Advice>
 pub(super) fn before_network_repair(group: Option<&GroupView>) -> String {
     let side = group.and_then(our_side).unwrap_or_else(|| "this server".to_owned());
     format!(
-        "Repair the network only if `metawatch view` there still lists {side}, and otherwise follow `{COMMAND}`"
+        "Repair the network only if `metawatch view` there still lists {side}, and otherwise follow `{}`",
+        RemovalWarning.command()
     )
 }
 
@@ -92,7 +83,8 @@ pub(crate) fn note_without_a_leader(view: &ClusterView) -> Option<String> {
     view.groups.iter().any(may_be_minority).then(|| {
         format!(
             "a view without a meta leader cannot show whether a server was removed. If other servers may be \
-             running, repeat this command through one of them before you repair the network: see `{COMMAND}`"
+             running, repeat this command through one of them before you repair the network: see `{}`",
+            RemovalWarning.command()
         )
     })
 }
@@ -110,6 +102,7 @@ pub(crate) fn note_on_unlisted_minority(view: &ClusterView) -> Option<String> {
     let names = names(listed.flat_map(|group| &group.peers).filter(is_left_behind))?;
     Some(format!(
         "the meta leader no longer lists {names}. Don't start or reconnect a removed server with its old store: see \
-         `{COMMAND}`"
+         `{}`",
+        RemovalWarning.command()
     ))
 }

@@ -2,7 +2,7 @@
 
 use super::{GroupCase, instruct, raft, run, run_metawatch};
 use crate::base::text::join_some;
-use crate::message::{Advice, CauseKind, DiagnosisKind};
+use crate::message::{Advice, AdviceKind, CauseKind, DiagnosisKind};
 use crate::observe::view::{GroupView, StoreUsage};
 
 /// Returns the advice for servers that came back without their streams.
@@ -46,10 +46,8 @@ pub(super) fn for_broken_assets() -> Vec<Advice> {
 pub(super) fn for_incomplete_replicas() -> Vec<Advice> {
     vec![
         run_metawatch("list the replicas that are missing messages", "impact"),
-        run_metawatch(
-            "rebuild each of them from a complete replica, because the servers never repair this",
-            "explain rebuild",
-        ),
+        AdviceKind::RebuildReplicas
+            .step("rebuild each of them from a complete replica, because the servers never repair this"),
         instruct(
             "until then, do not stop a server that holds a complete replica. If an incomplete one becomes \
              leader, consumers skip the missing messages",

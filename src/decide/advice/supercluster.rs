@@ -1,12 +1,13 @@
 //! Advice on an outage in a supercluster whose root cause is a whole cluster, a link between clusters, or
 //! another server's host.
 
-use super::{instruct, run, run_metawatch};
+use super::{instruct, run};
 use crate::base::code;
 use crate::base::name::Name;
 use crate::decide::check::attribution::Attribution;
 use crate::decide::check::clusters;
 use crate::message::Advice;
+use crate::message::AdviceKind::ReadRunbook;
 
 /// Returns the advice for the peer called `name`. The first step addresses the root cause.
 pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
@@ -40,10 +41,8 @@ pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
     };
     // The runbook section is normally chosen by the alert's `CauseKind`. Supercluster root causes have
     // none of their own, so name the section explicitly.
-    steps.push(run_metawatch(
-        "read the runbook",
-        &format!("explain {} {}", code::META_001, attribution.topic()),
-    ));
+    let command = format!("{} {} {}", ReadRunbook.command(), code::META_001, attribution.topic());
+    steps.push(Advice { command: Some(command), ..ReadRunbook.step("read the runbook") });
     steps
 }
 

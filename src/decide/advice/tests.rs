@@ -4,7 +4,7 @@ use super::*;
 use crate::base::name::PeerId;
 use crate::base::rules::Rules;
 use crate::decide::check::{self, ASSETS_BROKEN, Finding, ProbableCause, Verdict};
-use crate::message::{CauseKind, Diagnosis, DiagnosisKind};
+use crate::message::{AdviceKind, CauseKind, Diagnosis, DiagnosisKind};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::view::{self, GroupView, History, Removed, RemovedPeer};
 
@@ -282,7 +282,11 @@ fn alerts_after_a_removal_lead_to_rejoin() {
         (ProbableCause::AssetsBroken, None, false, None),
     ] {
         let steps = after_removal(cause, minutes, is_watched);
-        assert_eq!(steps.iter().rposition(Advice::is_removal_warning), expected.map(|_| 0), "{steps:#?}");
+        assert_eq!(
+            steps.iter().rposition(|step| step.is(AdviceKind::RemovalWarning)),
+            expected.map(|_| 0),
+            "{steps:#?}"
+        );
         assert!(expected.is_none_or(|words| steps[0].action.contains(words)), "{steps:#?}");
     }
     let disabled = for_peer(CauseKind::JetstreamDisabled, &PeerCase { removed: true, ..case() });

@@ -51,6 +51,30 @@ fn link_follows_the_cause() {
 }
 
 #[test]
+fn link_does_not_depend_on_the_wording_of_the_command() {
+    let (mut harness, mut raw) = (linking(BASE), json!(event("a", 1, State::Firing)));
+    (raw["topic"], raw["explain"]) = ("cannot_write".into(), "read the runbook".into());
+    harness.raw(&raw);
+    harness.post(|_| OK);
+    assert_eq!(link(&harness), format!("{BASE}/runbook.md?topic=META_001.cannot_write#cannot_write"));
+}
+
+#[test]
+fn alert_that_was_saved_without_a_topic_keeps_its_link() {
+    let (mut earlier, mut raw) = (Harness::new(&KINDS), json!(event("a", 1, State::Firing)));
+    raw["explain"] = "metawatch explain META_001 cannot_write".into();
+    earlier.raw(&raw);
+    let saved = json!(earlier.forward.save()).to_string();
+    let old = saved.replace(r#","topic":"META_001 cannot_write""#, "");
+    assert_ne!(old, saved);
+    let mut harness = linking(BASE);
+    harness.forward.restore(serde_json::from_str(&old).unwrap(), at(0));
+    harness.post(|_| OK);
+    assert_eq!(link(&harness), format!("{BASE}/runbook.md?topic=META_001.cannot_write#cannot_write"));
+    assert!(harness.posts.iter().all(|(_, post)| !post.body.contains(r#""topic""#)));
+}
+
+#[test]
 fn own_alerts_have_links() {
     let mut harness = linking(BASE);
     harness.forward.test(at(0));

@@ -5,7 +5,7 @@ use super::{FINDINGS_MAX, FindingReport, Report, Status};
 use crate::base::code;
 use crate::base::name::ShortNames;
 use crate::base::text::{NAMES_LISTED_MAX, printable};
-use crate::message::Advice;
+use crate::message::{Advice, AdviceKind};
 use crate::present::text::names::in_explanation;
 use crate::publish::event::runbook_command;
 
@@ -95,7 +95,9 @@ fn reasons(finding: &FindingReport, parts: &[&FindingReport], names: &ShortNames
 /// it is left to the runbook, which explains the risks.
 fn steps(finding: &FindingReport, style: Style, names: &ShortNames) -> String {
     let mut text = String::new();
-    for Advice { action, command } in finding.advice.iter().filter(|advice| !advice.is_rescue()) {
+    for Advice { action, command, .. } in
+        finding.advice.iter().filter(|advice| !advice.is(AdviceKind::Rescue))
+    {
         text +=
             &format!("  next     {}\n", printable(&in_explanation(action, finding.cause.as_ref(), names)));
         if let Some(command) = command {

@@ -70,11 +70,11 @@ impl RunbookUrl {
         (!repository.is_empty()).then(|| Self::new(&format!("{repository}/blob/v{version}/docs")))
     }
 
-    /// Returns the link to what a `metawatch explain` command prints, or to the whole runbook if this release lacks
-    /// that topic. Nothing from `command` is copied into the link, so an event can't make a receiver reject it.
-    pub(crate) fn link(&self, command: &str) -> Option<String> {
-        let topic = Topic::parse(command.strip_prefix("metawatch explain ")?, ' ');
-        Some(self.join(&topic.map_or_else(|| ALERTS.file.to_owned(), |topic| topic.link())))
+    /// Returns the link to a topic such as `META_001 crashed`, or to the whole runbook if this release lacks it.
+    /// Nothing from `topic` is copied into the link, so an event can't make a receiver reject it.
+    pub(crate) fn link(&self, topic: &str) -> Option<String> {
+        let known = Topic::parse(topic, ' ').map_or_else(|| ALERTS.file.to_owned(), |topic| topic.link());
+        (!topic.is_empty()).then(|| self.join(&known))
     }
 
     pub(super) fn join(&self, relative: &str) -> String {
@@ -98,10 +98,16 @@ mod tests {
             ("restart", "procedures.md?topic=restart#restart-what-a-restart-can-cost"),
             ("META_999 crashed", "runbook.md"),
         ] {
-            let link = base.link(&format!("metawatch explain {words}"));
+            let link = base.link(words);
             assert_eq!(link, Some(format!("https://example.org/ops/{expected}")));
         }
         assert_eq!(base.link(""), None);
+    }
+
+    #[test]
+    fn each_kind_of_advice_leads_to_a_procedure() {
+        let topics = crate::message::AdviceKind::WITH_COMMAND.into_iter().filter_map(|kind| kind.topic());
+        assert!(topics.map(find).all(|entry| entry.is_some_and(|entry| entry.file != ALERTS.file)));
     }
 
     #[test]

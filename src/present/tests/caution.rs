@@ -131,7 +131,11 @@ fn lost_quorum_warns_only_if_a_quorum_has_lost_its_meta_log() {
         let page = system.watcher.events.iter().find(|event| event.check == "META_006").unwrap();
         assert_eq!(page.summary.contains(NO_RELOAD), warns, "{stores} {empty}: {}", page.summary);
         assert_eq!(system.watcher.check().summary.contains("Don't"), warns, "{stores} {empty}");
-        assert!(!warns || matches!(&page.advice[..], [step] if step.is_restart_warning()), "{page:#?}");
+        assert!(
+            !warns
+                || matches!(&page.advice[..], [step] if step.is(crate::message::AdviceKind::RestartWarning)),
+            "{page:#?}"
+        );
     }
     let late = system("s", "prod", &[(30, &fault("123", "")), (2, &fault("123", "123"))]);
     assert!(late.watcher.events.last().unwrap().summary.contains(NO_RELOAD));

@@ -1,7 +1,7 @@
 //! A restart can delete every stream once most servers have disabled JetStream, so the advice must say so first.
 
 use super::watcher_explanations::{Observer, System};
-use crate::message::Advice;
+use crate::message::{Advice, AdviceKind};
 use crate::present::report::CheckReport;
 
 const TOPIC: &str = "metawatch explain meta-log";
@@ -18,7 +18,7 @@ fn assert_warns_first(observer: &Observer) {
     for steps in advice(observer) {
         let warnings = steps.iter().enumerate().filter(|(_, step)| step.command.as_deref() == Some(TOPIC));
         assert!(warnings.map(|(place, _)| place).eq([0]), "{steps:#?}");
-        assert!(!steps.iter().any(Advice::is_rescue), "{steps:#?}");
+        assert!(!steps.iter().any(|step| step.is(AdviceKind::Rescue)), "{steps:#?}");
     }
 }
 

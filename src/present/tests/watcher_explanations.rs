@@ -9,7 +9,7 @@ use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
 use crate::decide::open_alert::OpenAlert;
-use crate::message::{Advice, Cause, CauseKind, Event, Severity};
+use crate::message::{AdviceKind, Cause, CauseKind, Event, Severity};
 use crate::observe::epoch::{Epoch, EpochInput};
 use crate::observe::view::HistoryTimes;
 use crate::pipeline::{Input, Pipeline, Step};
@@ -276,7 +276,7 @@ fn lowering_quorum_is_advised_only_from_nats_2_15() {
     for (version, is_offered) in [("2.12", false), ("2.14", false), ("2.15", true)] {
         let advice = System::on(version, TWO_CRASHES).alerts().remove(0).explanation.advice;
         assert!(
-            advice.len() > 2 && advice.iter().any(Advice::is_rescue) == is_offered,
+            advice.len() > 2 && advice.iter().any(|step| step.is(AdviceKind::Rescue)) == is_offered,
             "{version}: {advice:?}"
         );
     }
@@ -291,7 +291,7 @@ fn lost_quorum_with_write_errors_advises_a_copy() {
         let advice = &alerts.iter().find(|alert| alert.check == "META_006").unwrap().explanation.advice;
         assert_eq!(advice[0].command.as_deref(), Some("metawatch explain several-disks"), "{advice:?}");
         assert!(
-            !advice.iter().any(|it| it.is_rescue() || it.action.contains("missing servers")),
+            !advice.iter().any(|it| it.is(AdviceKind::Rescue) || it.action.contains("missing servers")),
             "{advice:?}"
         );
     }

@@ -119,6 +119,7 @@ pub(crate) fn build(
         monitor: context.monitor.clone(),
         description: None,
         explain: (!is_resolved).then(|| explain_command(check.code, cause.as_deref())),
+        topic: cause.filter(|cause| !is_resolved && cause != "unknown"),
         rule: result.and_then(|result| result.problem.rule).map(str::to_owned),
         impact: None,
         local_impact: None,

@@ -133,7 +133,7 @@ fn drop_repetition(event: &mut Event) -> Option<&'static str> {
 fn drop_context(event: &mut Event) {
     (event.impact, event.local_impact, event.possible_impact, event.catch_up) = (None, None, None, None);
     (event.quorum_incident, event.recovered_at, event.well_since) = (None, None, None);
-    (event.explain, event.rule, event.kept_running) = (None, None, false);
+    (event.explain, event.topic, event.rule, event.kept_running) = (None, None, None, false);
 }
 
 /// Removes the last entry of the longest list and returns the name of the list. Of equally long lists, it
@@ -271,7 +271,10 @@ mod tests {
             let mut outgoing = outgoing(name_bytes);
             outgoing.event.advice.insert(0, crate::decide::advice::restart_warning());
             assert_eq!(fit_to(&mut outgoing, limit), Fit::Shortened);
-            assert!(outgoing.event.advice.iter().any(Advice::is_restart_warning), "{name_bytes}, {limit}");
+            assert!(
+                outgoing.event.advice.iter().any(|step| step.is(crate::message::AdviceKind::RestartWarning)),
+                "{name_bytes}, {limit}"
+            );
         }
     }
 
