@@ -17,7 +17,7 @@ jobs:
     container:
       image: rust:1.100.1-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: cargo install --debug --locked cargo-deny@0.19.0

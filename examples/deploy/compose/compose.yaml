@@ -18,7 +18,7 @@ x-metawatch: &metawatch
   security_opt: ["no-new-privileges:true"]
 
 x-nats: &nats
-  image: docker.io/library/nats:2.14-alpine
+  image: docker.io/library/nats:2.15-alpine
   command: [--config, /etc/nats/nats.conf]
   restart: unless-stopped
   volumes: [./nats.conf:/etc/nats/nats.conf:ro]
@@ -65,7 +65,7 @@ services:
   forward2: *forward
 
   prometheus:
-    image: docker.io/prom/prometheus:v3.5.0
+    image: docker.io/prom/prometheus:v3.17.0
     command: [--config.file=/etc/prometheus/prometheus.yml]
     restart: unless-stopped
     volumes:
@@ -74,7 +74,7 @@ services:
     ports: ["127.0.0.1:9090:9090"]
 
   alertmanager:
-    image: docker.io/prom/alertmanager:v0.28.1
+    image: docker.io/prom/alertmanager:v0.35.1
     # A single Alertmanager doesn't need a cluster port.
     command: [--config.file=/etc/alertmanager/alertmanager.yml, --cluster.listen-address=]
     restart: unless-stopped
@@ -83,7 +83,7 @@ services:
 
   # Prints each notification. It shares the network of Alertmanager, whose example route posts to 127.0.0.1:5001.
   pager:
-    image: docker.io/library/busybox:1.37
+    image: docker.io/library/busybox:1.38
     network_mode: service:alertmanager
     init: true
     restart: unless-stopped
