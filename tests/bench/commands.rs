@@ -74,7 +74,8 @@ async fn time(
         let ((command, _, tool), begun) = (&timed[index], Instant::now());
         let status = tool.command(&cluster.dir()).status().await?;
         times[index].push(begun.elapsed());
-        if !status.success() {
+        // `doctor` exits with 1 for its warning that this user may change the cluster.
+        if !status.success() && (*command, status.code()) != ("doctor", Some(1)) {
             progress(&format!("{} {command}: {status}", tool.label));
         }
     }

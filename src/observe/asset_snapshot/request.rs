@@ -14,6 +14,9 @@ use crate::observe::wire::version;
 /// random names and ordinary configurations.
 const LIST_BYTES: (u64, u64) = (256 << 10, 200);
 
+/// The most streams, consumers and accounts in a list that counts as short.
+const SHORT_LIST_MAX: u64 = 64;
+
 /// How much detail a `JSZ` request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ListDetail {
@@ -103,6 +106,15 @@ impl TargetServer {
     pub(crate) fn may_exceed(&self, bytes: usize) -> bool {
         let ((reserve, each), (streams, consumers)) = (LIST_BYTES, self.totals.unwrap_or_default());
         streams.saturating_add(consumers).saturating_mul(each).saturating_add(reserve) > bytes as u64
+    }
+
+    /// Whether the server's lists have only some tens of kilobytes before compression.
+    pub(crate) fn has_short_lists(&self) -> bool {
+        let entries = self
+            .totals
+            .zip(self.accounts)
+            .map(|((streams, consumers), accounts)| [streams, consumers, accounts]);
+        entries.is_some_and(|counts| counts.into_iter().fold(0, u64::saturating_add) <= SHORT_LIST_MAX)
     }
 
     /// Returns the `PING.JSZ` payload that asks this server to list its assets. The broadcast subject is used

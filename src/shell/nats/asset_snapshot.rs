@@ -1,4 +1,4 @@
-//! Requests the lists of streams and consumers, compressed. Several servers are asked at once only for
+//! Requests the lists of streams and consumers. Several servers are asked at once only for
 //! a sample, or by a command that has found all of them healthy.
 //!
 //! A server disconnects a client whose backlog exceeds `max_pending`, so a large reply could interrupt
@@ -9,6 +9,7 @@
 //! *sample* reads the replicas' message counts on several servers at the same moment, so that they can be
 //! compared.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -70,6 +71,7 @@ impl AssetLister {
             let replies = self
                 .request_each(
                     PING_JSZ,
+                    self.compresses_any(chunk),
                     fitting.iter().map(|it| (&it.run, vec![it.list_request(detail)])).collect(),
                 )
                 .await;
@@ -129,7 +131,9 @@ impl AssetLister {
             let requests = chunk.iter().zip(&accounts).map(|(target, accounts)| {
                 (&target.run, accounts.iter().map(|account| target.voters_request(account)).collect())
             });
-            let replies = self.request_each(&Question::Raft.subject(), requests.collect()).await;
+            let replies = self
+                .request_each(&Question::Raft.subject(), self.compresses_any(chunk), requests.collect())
+                .await;
             for ((target, accounts), replies) in chunk.iter().zip(accounts).zip(replies) {
                 snapshot.add_voters(target, accounts, replies);
             }
@@ -206,7 +210,12 @@ impl AssetLister {
         Ok(())
     }
 
-    /// Whether to request these servers' asset lists with gzip. Compression more than doubles a server's work, so
+    fn compresses_any(&self, targets: &[impl Borrow<TargetServer>]) -> bool {
+        let own = self.link.client.server_info();
+        targets.iter().any(|target| compresses(&own, target.borrow()))
+    }
+
+    /// Whether to request these servers' samples with gzip. Compression more than doubles a server's work, so
     /// it is used only for large lists and for servers outside our cluster.
     fn needs_gzip(&self, targets: &[&TargetServer], detail: ListDetail) -> bool {
         let own = self.link.client.server_info();
@@ -227,20 +236,21 @@ impl AssetLister {
         payloads: Vec<String>,
         run: &Name,
     ) -> Result<Vec<ApiReply<D>>, String> {
-        self.request_each(subject, vec![(run, payloads)]).await.pop().unwrap_or(Ok(Vec::new()))
+        self.request_each(subject, true, vec![(run, payloads)]).await.pop().unwrap_or(Ok(Vec::new()))
     }
 
     /// Does the same as [`Self::request_all`] for several servers at once.
     async fn request_each<D: DeserializeOwned + Send + 'static>(
         &mut self,
         subject: &str,
+        gzip: bool,
         requests: Vec<(&Name, Vec<String>)>,
     ) -> Vec<Result<Vec<ApiReply<D>>, String>> {
         while self.link.events.try_recv().is_ok() {}
         let (client, reply_timeout, count) = (&self.link.client.clone(), self.reply_timeout, requests.len());
         let mut replies = Vec::new();
         for (run, payloads) in requests {
-            let send = move |payload| send_request(client, subject, payload, run, true, reply_timeout);
+            let send = move |payload| send_request(client, subject, payload, run, gzip, reply_timeout);
             replies.push(stream::iter(payloads).map(send).buffered(CONCURRENCY).try_collect());
         }
         tokio::select! {
@@ -276,6 +286,11 @@ impl AssetLister {
 pub(super) fn is_same_cluster(own: &ServerInfo, target: &TargetServer) -> bool {
     own.server_id == target.run.as_str()
         || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster)
+}
+
+/// Whether to have a server compress its lists. That costs it milliseconds even for a short one.
+pub(super) fn compresses(own: &ServerInfo, target: &TargetServer) -> bool {
+    !target.has_short_lists() || !is_same_cluster(own, target)
 }
 
 async fn send_request<D: DeserializeOwned + Send + 'static>(

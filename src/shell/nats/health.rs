@@ -10,7 +10,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
-use super::asset_snapshot::is_same_cluster;
+use super::asset_snapshot::{compresses, is_same_cluster};
 use super::collect::PING_JSZ;
 use super::connect::FailoverHandle;
 use super::renewed_link::RenewedLink;
@@ -106,7 +106,8 @@ impl Requester {
         (target.totals != Some((0, 0))).then_some(())?;
         let requesting = async {
             self.check_reply_fits(target).await?;
-            self.request_api(PING_JSZ, target.list_request(detail), &target.run).await
+            let gzip = detail != ListDetail::Accounts && self.compresses(target);
+            self.request_api(PING_JSZ, target.list_request(detail), &target.run, gzip).await
         };
         Some(requesting.await)
     }
@@ -136,32 +137,43 @@ impl Requester {
 
     async fn execute(&self, target: &TargetServer, plan: &HealthPlan) -> Result<HealthCheck, String> {
         self.check_reply_fits(target).await?;
-        let mut check = self.healthz(target, HealthPlan::META_REQUEST.to_owned()).await?;
+        let mut check = self.healthz(target, HealthPlan::META_REQUEST.to_owned(), false).await?;
         if check.unchecked_reason().is_some() {
             return Ok(check);
         }
-        let subject = Question::Raft.subject();
+        let (subject, gzip) = (Question::Raft.subject(), self.compresses(target));
         let payloads: Vec<String> =
             plan.raftz_accounts().into_iter().map(|it| target.voters_request(it)).collect();
-        let raftz = stream::iter(payloads).map(|payload| self.request_api(&subject, payload, &target.run));
+        let raftz =
+            stream::iter(payloads).map(|payload| self.request_api(&subject, payload, &target.run, gzip));
         let with_a_reason =
             plan.read_raftz(raftz.buffered(REQUESTS_PER_SERVER).try_collect().await?, &mut check)?;
         let payloads = plan.account_requests().into_iter().chain(with_a_reason);
-        let mut parts =
-            stream::iter(payloads).map(|payload| self.healthz(target, payload)).buffered(REQUESTS_PER_SERVER);
+        let mut parts = stream::iter(payloads)
+            .map(|payload| self.healthz(target, payload, gzip))
+            .buffered(REQUESTS_PER_SERVER);
         while let Some(part) = parts.try_next().await? {
             check.merge(part);
         }
         Ok(check)
     }
 
-    async fn healthz(&self, target: &TargetServer, payload: String) -> Result<HealthCheck, String> {
+    fn compresses(&self, target: &TargetServer) -> bool {
+        compresses(&self.link.client.server_info(), target)
+    }
+
+    async fn healthz(
+        &self,
+        target: &TargetServer,
+        payload: String,
+        gzip: bool,
+    ) -> Result<HealthCheck, String> {
         let (subject, run) = (Question::Health(target.run.clone()).subject(), target.run.clone());
         if !is_subject(&subject) {
             return Err("its server ID is not valid in a subject".to_owned());
         }
         let decode = move |json: &mut dyn Read| HealthCheck::read(json, &run).map(Some);
-        self.request(&subject, "$SYS.REQ.SERVER.*.HEALTHZ", &payload, decode).await
+        self.request(&subject, "$SYS.REQ.SERVER.*.HEALTHZ", &payload, gzip, decode).await
     }
 
     /// Fails if the reply could exceed `max_payload` on a leaf node connection, which the server would then
@@ -172,7 +184,8 @@ impl Requester {
             return Ok(());
         }
         let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
-        match self.request_api::<Gateways>(&subject, "{}".to_owned(), &Name::new(&own.server_id)).await {
+        match self.request_api::<Gateways>(&subject, "{}".to_owned(), &Name::new(&own.server_id), true).await
+        {
             Ok(reply) if reply.has_gateway_to(&target.cluster) => Ok(()),
             Ok(_) | Err(_) => Err(format!(
                 "a reply above max_payload ({}) would close a leaf node connection",
@@ -187,8 +200,9 @@ impl Requester {
         subject: &str,
         payload: String,
         run: &Name,
+        gzip: bool,
     ) -> Result<ApiReply<D>, String> {
-        self.request(subject, subject, &payload, reply_from(run.clone())).await
+        self.request(subject, subject, &payload, gzip, reply_from(run.clone())).await
     }
 
     /// Returns the first reply that `decode` accepts. `permission` is the subject to show in the error if the
@@ -198,10 +212,11 @@ impl Requester {
         subject: &str,
         permission: &str,
         payload: &str,
+        gzip: bool,
         decode: impl Fn(&mut dyn Read) -> Result<Option<T>, String> + Clone + Send + 'static,
     ) -> Result<T, String> {
         let denial = self.link.denial(subject.to_owned());
-        let reply = timeout(self.limit, first_reply(&self.link.client, subject, payload, true, decode));
+        let reply = timeout(self.limit, first_reply(&self.link.client, subject, payload, gzip, decode));
         tokio::select! {
             biased;
             reply = reply => reply.unwrap_or_else(|_| {
