@@ -102,7 +102,7 @@ pub(crate) enum EpochInput<'a> {
 }
 
 /// A poll of all servers that is still collecting replies.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Epoch {
     plan: Plan,
     opened: Stamp,
@@ -135,30 +135,7 @@ impl Epoch {
     pub(crate) fn open(mut plan: Plan, now: Stamp) -> Self {
         let replies = ReceivedReplies::with_capacity(plan.expected.len());
         let servers = PolledServers::expected(std::mem::take(&mut plan.expected));
-        Self {
-            plan,
-            opened: now,
-            connected_to: None,
-            last_reply: now,
-            servers,
-            replies,
-            peer_coverage: PeerCoverage::default(),
-            statsz: BTreeMap::new(),
-            contradicted: BTreeSet::new(),
-            unreadable: BTreeSet::new(),
-            gateways: BTreeSet::new(),
-            advisories: BTreeSet::new(),
-            elections: BTreeSet::new(),
-            announcements: LastAnnouncements::default(),
-            rejects: Vec::new(),
-            late: Vec::new(),
-            counts: Counts::default(),
-            bytes: 0,
-            active_servers: None,
-            no_responders: false,
-            disconnected: false,
-            denied: false,
-        }
+        Self { plan, opened: now, last_reply: now, servers, replies, ..Self::default() }
     }
 
     /// Records a message or a connection event.

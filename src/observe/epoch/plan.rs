@@ -12,7 +12,7 @@ use crate::base::name::Name;
 pub(crate) const REPLY_WINDOW: Duration = Duration::from_secs(1);
 
 /// The settings for one epoch (one poll): which requests to send, which servers to wait for, and how long.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The number of the epoch. Replies carry it back, so that late ones are recognized.
     pub(crate) number: u64,

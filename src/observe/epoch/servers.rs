@@ -300,7 +300,7 @@ impl PeerCoverage {
 }
 
 /// The replies of an open epoch in the order of arrival, one for each server process.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ReceivedReplies {
     received: Vec<Reply>,
     /// For each server name that responded with several server IDs, the reply indices by ID. The outer key is
