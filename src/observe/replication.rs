@@ -114,22 +114,6 @@ pub(crate) enum Change {
     Deleted,
 }
 
-/// The last sequence of one replica of a stream. The times are by the clocks of the servers.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct HeldSequence {
-    pub(crate) sequence: u64,
-    /// When that sequence was stored, when the stream was created, and when the replica was listed.
-    pub(crate) last_ns: i64,
-    pub(crate) created_ns: i64,
-    pub(crate) listed_ns: i64,
-}
-
-impl HeldSequence {
-    fn of(&Replica { sequence, last_ns, created_ns, listed_ns, .. }: &Replica) -> Self {
-        Self { sequence, last_ns, created_ns, listed_ns }
-    }
-}
-
 /// The classification of one stream or consumer and its replicas.
 #[derive(Clone, Debug)]
 pub(crate) struct JudgedAsset<'a> {
@@ -151,10 +135,11 @@ pub(crate) struct JudgedAsset<'a> {
     /// The highest last sequence among the replicas. A replica below `target` counts as behind.
     pub(crate) sequence: u64,
     pub(crate) target: u64,
-    /// The highest sequence that a quorum has reached; `None` if too few replicas are listed. One replica alone proves
-    /// nothing, because a server that was down briefly reports a stream that has since been created again.
-    pub(crate) held_by_quorum: Option<HeldSequence>,
-    pub(crate) held_by_leader: Option<HeldSequence>,
+    /// The replica with the highest sequence that a quorum has reached; `None` if too few replicas are listed.
+    /// One replica alone proves nothing, because a server that was down briefly reports a stream that has
+    /// since been created again.
+    pub(super) held_by_quorum: Option<&'a Replica>,
+    pub(super) held_by_leader: Option<&'a Replica>,
     /// The highest first sequence among the replicas.
     pub(crate) first_sequence: u64,
     /// When the oldest message of any replica was stored, by the clocks of the servers.
@@ -326,7 +311,7 @@ impl<'a> Evidence<'a> {
         let needs = members.iter().filter_map(|peer| Some(earlier.servers.get(peer)?.raftz)).max();
         let can_elect = replicas.values().filter(|replica| replica.state.votes()).count() >= quorum(voters);
         let holds_messages = before.replicas.iter().chain(&asset.replicas).any(|own| own.messages > 0);
-        let mut held: Vec<HeldSequence> = asset.replicas.iter().map(HeldSequence::of).collect();
+        let mut held: Vec<&Replica> = asset.replicas.iter().collect();
         held.sort_unstable_by_key(|it| std::cmp::Reverse(it.sequence));
         let error_of = |peer: &PeerId| match self.fault(*peer)? {
             ReplicaFault::WriteError(error) => Some((*peer, error)),
@@ -348,7 +333,7 @@ impl<'a> Evidence<'a> {
             sequence,
             target,
             held_by_quorum: held.get(quorum(members.len()) - 1).copied(),
-            held_by_leader: leader.map(HeldSequence::of),
+            held_by_leader: leader,
             first_sequence: asset.replicas.iter().map(|own| own.first).max().unwrap_or(0),
             oldest_ns: asset.replicas.iter().map(|own| own.first_ns).filter(|ns| *ns > 0).min(),
             active_ns: asset.latest(|own| own.created_ns.max(own.last_ns)),
