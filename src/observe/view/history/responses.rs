@@ -38,27 +38,20 @@ impl ServerHistory {
         }
         if same_cluster {
             self.runs.receive(&self.id, server, self.last_heard, closed);
-        }
-        let (of_a_member, member) = (member, member || (self.member && same_cluster));
-        let delay = delay.max(self.delay * 3 / 4);
-        if (&self.name, &self.id, &self.cluster) == (&server.name, &server.id, &server.cluster) {
-            (self.last_heard, self.missed, self.delay, self.stopped) = (closed, 0, delay, false);
-            self.member = member;
-            if of_a_member && self.member_run != server.id {
-                self.member_run = server.id.clone();
-            }
         } else {
-            let (answered, run) = (self.answered, std::mem::take(&mut self.member_run));
-            let runs = std::mem::take(&mut self.runs);
-            let first_heard = self.first_heard;
-            *self = Self { answered, first_heard, ..Self::of(server, closed, delay, member) };
-            if same_cluster {
-                self.runs = runs;
-            }
-            if !of_a_member {
-                self.member_run = run;
-            }
+            self.runs = RunHistory::of(server);
         }
+        if (&self.name, &self.id, &self.cluster) != (&server.name, &server.id, &server.cluster) {
+            self.name = server.name.clone();
+            self.id = server.id.clone();
+            self.cluster = server.cluster.clone();
+        }
+        if member && self.member_run != server.id {
+            self.member_run = server.id.clone();
+        }
+        self.member = member || (self.member && same_cluster);
+        self.delay = delay.max(self.delay * 3 / 4);
+        (self.last_heard, self.missed, self.stopped) = (closed, 0, false);
         self.answered = self.answered.saturating_add(1);
     }
 }
