@@ -55,6 +55,18 @@ struct Outage {
     down_epochs: u32,
 }
 
+impl MissingRoute {
+    /// Returns the state of a route that this epoch shows to be missing, and that was not confirmed missing before.
+    fn seen(before: Option<Streak>, ends: [&PeerView; 2], epoch: &EpochData) -> Self {
+        let streak = Streak::again(before, epoch);
+        if epoch.opened.since(streak.since) < MISSING_MIN || !ends.into_iter().all(runs) {
+            return Self::New(streak);
+        }
+        let while_running = Some(Streak::again(None, epoch));
+        Self::Lasting(Outage { since: streak.since, while_running, down_epochs: 0 })
+    }
+}
+
 impl Outage {
     /// Records another epoch. `is_shown` is whether it has any evidence about the route.
     fn again(mut self, ends: [&PeerView; 2], is_shown: bool, epoch: &EpochData) -> Self {
@@ -167,38 +179,25 @@ impl RouteMesh {
             for other in members[place + 1..].iter().filter(|other| other.cluster == one.cluster) {
                 let ends = [one.id, other.id];
                 let held = holds(one, other).into_iter().chain(holds(other, one)).min();
-                let streak = match (before.get(&ends), held) {
+                let route = match (before.get(&ends), held) {
                     (Some(MissingRoute::Lasting(_)), Some(true)) => {
                         self.recovered = true;
                         continue;
                     }
                     (Some(MissingRoute::Lasting(outage)), _) => {
-                        let outage = outage.again([one, other], held.is_some(), epoch);
-                        self.missing.insert(ends, MissingRoute::Lasting(outage));
-                        continue;
+                        MissingRoute::Lasting(outage.again([one, other], held.is_some(), epoch))
                     }
-                    (Some(route), None) => {
-                        self.missing.insert(ends, *route);
-                        continue;
-                    }
+                    (Some(route), None) => *route,
                     (Some(route), Some(false)) if is_partial && !(has_routes(one) && has_routes(other)) => {
-                        self.missing.insert(ends, *route);
-                        continue;
+                        *route
                     }
                     _ if held != Some(false) || !has_routes(one) || !has_routes(other) => continue,
-                    (Some(MissingRoute::New(streak)), _) => Streak::again(Some(*streak), epoch),
-                    (None, _) => Streak::again(None, epoch),
+                    (Some(MissingRoute::New(streak)), _) => {
+                        MissingRoute::seen(Some(*streak), [one, other], epoch)
+                    }
+                    (None, _) => MissingRoute::seen(None, [one, other], epoch),
                 };
-                let lasts = epoch.opened.since(streak.since) >= MISSING_MIN && runs(one) && runs(other);
-                let outage = Outage {
-                    since: streak.since,
-                    while_running: Some(Streak::again(None, epoch)),
-                    down_epochs: 0,
-                };
-                self.missing.insert(
-                    ends,
-                    if lasts { MissingRoute::Lasting(outage) } else { MissingRoute::New(streak) },
-                );
+                self.missing.insert(ends, route);
             }
         }
         self.gateways.update(&members, reports, epoch);
