@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
+use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -45,7 +45,7 @@ impl<'a> Fields<'a> {
     pub(super) fn up_to_error(text: &'a str) -> (Self, Option<serde_json::Error>) {
         let mut fields = Vec::new();
         let mut json = serde_json::Deserializer::from_str(text);
-        let read = Collect(&mut fields).deserialize(&mut json).and_then(|()| json.end());
+        let read = json.deserialize_map(Collect(&mut fields)).and_then(|()| json.end());
         (Self { path: String::new(), fields }, read.err())
     }
 
@@ -200,14 +200,6 @@ fn number(text: &str) -> Option<i128> {
 
 /// Reads the fields of an object into an external list, so that an error does not lose the fields before it.
 struct Collect<'v, 'a>(&'v mut Vec<(String, &'a str)>);
-
-impl<'a> DeserializeSeed<'a> for Collect<'_, 'a> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'a>>(self, deserializer: D) -> Result<(), D::Error> {
-        deserializer.deserialize_map(self)
-    }
-}
 
 impl<'a> Visitor<'a> for Collect<'_, 'a> {
     type Value = ();
