@@ -10,7 +10,7 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::shapes::Bounded;
+use super::shapes::{Bounded, Object};
 use super::{ROWS_MAX, bounded};
 
 /// At most this many problems, such as a field of the wrong type, are described for one payload.
@@ -134,14 +134,13 @@ impl<'a> Fields<'a> {
         list.or_else(none)
     }
 
-    /// Returns the objects of a list, each converted to a `T`. Entries that are not objects or cannot be
-    /// converted count as unread.
+    /// Returns the objects of a list, each converted to a `T`. Entries that are not objects count as unread.
     pub(super) fn each<T>(
         &self,
         name: &str,
         flaws: &mut Flaws,
-        mut read: impl FnMut(&Self, &mut Flaws) -> Option<T>,
-    ) -> Option<Bounded<T>> {
+        mut read: impl FnMut(&Self, &mut Flaws) -> T,
+    ) -> Option<Bounded<Object<T>>> {
         let list = self.list(name, flaws)?;
         let mut entries = Vec::with_capacity(list.entries.len());
         let mut unread = list.unread;
@@ -152,10 +151,7 @@ impl<'a> Fields<'a> {
                 unread += 1;
                 continue;
             };
-            match read(&fields, flaws) {
-                Some(entry) => entries.push(entry),
-                None => unread += 1,
-            }
+            entries.push(Object(read(&fields, flaws)));
         }
         Some(Bounded { entries, unread })
     }

@@ -120,7 +120,7 @@ fn meta_cluster(meta: &Fields<'_>, flaws: &mut Flaws) -> MetaCluster<'static> {
         name: meta.text("name", flaws).into(),
         leader: meta.text("leader", flaws).into(),
         peer: meta.text("peer", flaws).into(),
-        replicas: meta.each("replicas", flaws, |row, flaws| Some(Object(replica(row, flaws)))),
+        replicas: meta.each("replicas", flaws, replica),
         cluster_size: meta.number("cluster_size", flaws).unwrap_or_default(),
         quorum_needed: meta.number("quorum_needed", flaws),
         rescue: meta.flag("rescue", true, flaws).unwrap_or_default(),

@@ -82,15 +82,10 @@ impl StatszData<'static> {
         let route = |route: &Fields<'_>, flaws: &mut Flaws| {
             let received = route.object("received", flaws);
             let received = received.map(|counts| Object(Counts { msgs: counts.count("msgs", flaws) }));
-            Some(Object(Route {
-                name: route.text("name", flaws).into(),
-                rid: route.count("rid", flaws),
-                received,
-            }))
+            Route { name: route.text("name", flaws).into(), rid: route.count("rid", flaws), received }
         };
-        let gateway = |gateway: &Fields<'_>, flaws: &mut Flaws| {
-            Some(Object(Gateway { name: gateway.text("name", flaws).into() }))
-        };
+        let gateway =
+            |gateway: &Fields<'_>, flaws: &mut Flaws| Gateway { name: gateway.text("name", flaws).into() };
         StatszData {
             routes: statsz.each("routes", flaws, route),
             gateways: statsz.each("gateways", flaws, gateway),
