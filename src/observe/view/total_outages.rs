@@ -91,14 +91,6 @@ impl SavedTotalOutage {
     }
 }
 
-/// A group's saved server IDs and outage state, from which a total outage can be detected after a restart.
-pub(super) struct SavedGroupState<'a> {
-    pub(super) saved: &'a SavedTotalOutage,
-    pub(super) runs: BTreeMap<PeerId, Name>,
-    pub(super) times: HistoryTimes,
-    pub(super) was_stopped: bool,
-}
-
 #[derive(Clone, Debug, Default)]
 struct GroupOutages {
     /// The last known server ID of each peer.
@@ -165,8 +157,14 @@ impl TotalOutages {
 
     /// Merges in the server IDs and the outage that this watcher saved before a restart, or that the active
     /// watcher sent.
-    pub(super) fn restore(&mut self, key: &Name, saved_state: SavedGroupState<'_>) {
-        let SavedGroupState { saved, runs, times, was_stopped } = saved_state;
+    pub(super) fn restore(
+        &mut self,
+        key: &Name,
+        saved: &SavedTotalOutage,
+        runs: BTreeMap<PeerId, Name>,
+        times: HistoryTimes,
+        was_stopped: bool,
+    ) {
         let heard = saved.unheard_ms.map_or(times.confirmed, |age| times.ago(age));
         let last = saved.total_outage.clone().map(|(since, until, facts)| TotalOutage {
             since: times.ago(since),

@@ -21,7 +21,7 @@ use crate::observe::view::mesh::MESH_MAX;
 use crate::observe::view::removals::SavedRemovals;
 use crate::observe::view::restarts::{LOOP_WINDOW, Restarts};
 use crate::observe::view::stores::PeerStore;
-use crate::observe::view::total_outages::{SavedGroupState, SavedTotalOutage};
+use crate::observe::view::total_outages::SavedTotalOutage;
 use crate::observe::wire::{JetStream, Reply};
 
 /// [`SavedRuns`] is saved again after this long, even if only the peers' store usage has changed.
@@ -162,9 +162,7 @@ impl History {
             memberships.filter(|_| saved.groups.len() <= MESH_MAX).unwrap_or_default();
         for (key, mut runs) in saved.groups.into_iter().take(MESH_MAX) {
             let ids = runs.members.iter().map(|(peer, member)| (*peer, member.facts().0.clone())).collect();
-            let was_stopped = saved.stopped;
-            self.total_outages
-                .restore(&key, SavedGroupState { saved: &runs.total_outage, runs: ids, times, was_stopped });
+            self.total_outages.restore(&key, &runs.total_outage, ids, times, saved.stopped);
             let known = self.groups.get_mut(&key);
             let first_heard = known.as_ref().and_then(|group| group.first_heard);
             if age > STORES_VALID_FOR || first_heard.is_some_and(|at| now.since(at) > NEW_FOR) {
