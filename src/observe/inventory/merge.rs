@@ -33,14 +33,9 @@ impl Inventory {
         });
         self.placements = self.placements.iter().cloned().chain(added).collect();
         self.hosts.extend(hosts.into_iter().map(|(peer, host)| (*peer, host.clone())));
-        self.accounts = Arc::new(
-            other
-                .accounts
-                .iter()
-                .chain(&*self.accounts)
-                .map(|(id, name)| (id.clone(), name.clone()))
-                .collect(),
-        );
+        for (id, name) in other.accounts.iter() {
+            Arc::make_mut(&mut self.accounts).entry(id.clone()).or_insert_with(|| name.clone());
+        }
         Arc::make_mut(&mut self.records).add_newer(&other.records);
     }
 }
