@@ -186,6 +186,11 @@ impl fmt::Debug for Reading {
 }
 
 impl Meta {
+    /// Whether a leader's list names every peer of the group.
+    pub(crate) fn lists_all_peers(&self) -> bool {
+        self.unreadable_rows == 0 && i64::try_from(self.rows.len() + 1) == Ok(self.size)
+    }
+
     /// Whether the reply contains no information about the group. Even a peer that knows no leader reports
     /// the size.
     fn is_uninformative(&self) -> bool {

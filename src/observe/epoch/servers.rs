@@ -277,8 +277,7 @@ impl PeerCoverage {
         let own = ServerKey::of(&reply.server);
         match meta.leader_id {
             Some(leader) if leader == own.peer => {
-                let complete =
-                    meta.unreadable_rows == 0 && i64::try_from(meta.rows.len() + 1) == Ok(meta.size);
+                let complete = meta.lists_all_peers();
                 self.lists += usize::from(complete);
                 self.open |= !complete;
             }

@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use super::grouping::{GroupReplies, are_distinct_servers};
 use super::history::{GroupHistory, History};
-use super::leader::{
-    PeerReplies, authority, claimants, complete, false_claims, list_of, named_leaders, silent_leader,
-};
+use super::leader::{PeerReplies, authority, claimants, false_claims, list_of, named_leaders, silent_leader};
 use super::membership::{
     MembershipEvidence, forget_absent, forget_surplus, learn_names, outsiders, peer_ids,
 };
@@ -169,7 +167,7 @@ impl MergeContext<'_> {
             peer: reply.server.peer,
             name: reply.server.name.clone(),
             complete: !self.is_contradicted(reply)
-                && complete(meta)
+                && meta.lists_all_peers()
                 && i64::try_from(list.len() + 1) == Ok(meta.size),
             accounts_for_all: i64::try_from(list.len() + 1 + meta.unreadable_rows as usize) == Ok(meta.size),
             uncertain: u64::from(meta.unreadable_rows)

@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::{History, ServerHistory, base_key};
-use super::leader::{claims, complete};
+use super::leader::claims;
 use super::remarks::{RemarkKind, RemarkScope, Remarks};
 use crate::base::name::{Name, PeerId};
 use crate::observe::epoch::{EpochData, ServerKey};
@@ -179,7 +179,7 @@ fn components<'a>(epoch: &'a EpochData, history: &History, remarks: &mut Remarks
             let node = sets.node(domain, row.peer);
             sets.join(own, node);
         }
-        nodes.push(Node { own, leader, lists_all: claims(reply, meta) && complete(meta) });
+        nodes.push(Node { own, leader, lists_all: claims(reply, meta) && meta.lists_all_peers() });
     }
     join_across_domains(&members, &nodes, &mut sets, history, remarks);
     let mut components: Vec<Component<'a>> = Vec::new();

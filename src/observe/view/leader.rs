@@ -28,11 +28,6 @@ pub(super) fn claims(reply: &Reply, meta: &Meta) -> bool {
     meta.leader.as_ref() == Some(&reply.server.name) && meta.leader_id == Some(reply.server.peer)
 }
 
-/// Whether a leader's list names every peer of the group.
-pub(super) fn complete(meta: &Meta) -> bool {
-    meta.unreadable_rows == 0 && i64::try_from(meta.rows.len() + 1) == Ok(meta.size)
-}
-
 /// Whether a self-declared leader sent a peer list, readable or not. A leader without a list has no
 /// followers. If all servers are renamed, they keep electing such leaders forever (measured, 2.12.8).
 pub(super) fn has_list(meta: &Meta) -> bool {
