@@ -176,15 +176,12 @@ impl GroupHistory {
             return;
         };
         let leader = Some(authority.peer);
-        match self.leader_term {
-            Some(leader_term) if leader_term.leader == leader => {}
-            // The leader took over after the last epoch that showed another one or none.
-            Some(_) => {
-                let after = self.last_heard.unwrap_or(epoch.opened);
-                let began = Some(TermStart { after, seen: epoch.closed });
-                self.leader_term = Some(LeaderTerm { leader, began });
-            }
-            None => self.leader_term = Some(LeaderTerm { leader, began: None }),
+        if self.leader_term.is_none_or(|term| term.leader != leader) {
+            // The leader took over after the last epoch that showed another one or none. The start of the first
+            // term that we see is unknown.
+            let after = self.last_heard.unwrap_or(epoch.opened);
+            let began = self.leader_term.and(Some(TermStart { after, seen: epoch.closed }));
+            self.leader_term = Some(LeaderTerm { leader, began });
         }
     }
 
