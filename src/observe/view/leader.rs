@@ -316,12 +316,10 @@ impl GroupHistory {
     /// Remembers who has claimed to lead without a peer list since the group lost its leader.
     fn track_without_list(&mut self, members: &PeerReplies<'_>) {
         if self.leaderless.is_none() {
-            self.without_list.clear();
+            return self.without_list.clear();
         }
         for (reply, meta) in members.values() {
-            let without_list =
-                claims(reply, meta) && !has_list(meta) && self.without_list.len() < WITHOUT_LIST_MAX;
-            if self.leaderless.is_some() && without_list {
+            if claims(reply, meta) && !has_list(meta) && self.without_list.len() < WITHOUT_LIST_MAX {
                 self.without_list.insert(reply.server.name.clone());
             }
         }
