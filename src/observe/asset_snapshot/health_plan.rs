@@ -132,10 +132,8 @@ impl HealthPlan {
             let consumers =
                 nodes.into_iter().filter(|(name, _)| name.starts_with("C-")).map(|(name, node)| {
                     let peers = node.peers.iter().flatten().filter_map(|(id, _)| PeerId::parse(id)).collect();
-                    (
-                        name,
-                        ConsumerNode { is_healthy: node.leader.is_some() && node.wal_error.is_none(), peers },
-                    )
+                    let is_healthy = node.leader.is_some() && node.wal_error.is_none();
+                    (name, ConsumerNode { is_healthy, peers })
                 });
             check.unlisted_consumers.get_or_insert_default().extend(consumers);
         }

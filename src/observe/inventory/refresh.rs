@@ -59,20 +59,16 @@ impl InventoryRefresh {
         };
         let (empty, targets): (Vec<_>, Vec<_>) = TargetServer::all_of(group).into_iter().partition(is_empty);
         let reporter = |target: TargetServer| {
-            let has_meta_leader = group.named_leaders.get(&target.name).is_some_and(Option::is_some);
-            let (run, raftz) = (target.run.clone(), target.raftz());
-            (
-                target,
-                ReportingServer {
-                    run,
-                    totals: (0, 0),
-                    has_meta_leader,
-                    is_only_peer: false,
-                    raftz,
-                    reached_limits: Default::default(),
-                    accounts: None,
-                },
-            )
+            let server = ReportingServer {
+                run: target.run.clone(),
+                totals: (0, 0),
+                has_meta_leader: group.named_leaders.get(&target.name).is_some_and(Option::is_some),
+                is_only_peer: false,
+                raftz: target.raftz(),
+                reached_limits: Default::default(),
+                accounts: None,
+            };
+            (target, server)
         };
         let listed = group.led && group.authority.as_ref().is_some_and(|leader| leader.complete);
         let members = group.peers.iter().filter(|peer| peer.member).map(|peer| peer.id);

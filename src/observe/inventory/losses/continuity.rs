@@ -48,15 +48,13 @@ impl ProcessContinuity {
     /// Starts tracking the servers of a snapshot.
     pub(crate) fn of(snapshot: &AssetSnapshot, stored: StoreUsage) -> Self {
         let processes = snapshot.servers.iter().map(|(peer, server)| {
-            (
-                *peer,
-                ServerProcess {
-                    id: server.run.clone(),
-                    streams: server.totals.0,
-                    given_up: 0,
-                    was_away: false,
-                },
-            )
+            let process = ServerProcess {
+                id: server.run.clone(),
+                streams: server.totals.0,
+                given_up: 0,
+                was_away: false,
+            };
+            (*peer, process)
         });
         Self {
             processes: processes.collect(),

@@ -120,17 +120,15 @@ impl History {
         }
         let of = |(key, group): (&Name, &GroupHistory)| {
             let members = self.stores.members(key).filter(|_| !self.restored_runs.contains_key(key))?.clone();
-            Some((
-                key.clone(),
-                GroupRuns {
-                    leader: group.changes.last_leader(),
-                    members,
-                    restarts: group.restarts.save(now),
-                    removed: group.removals.save(now),
-                    membership: (!self.has_namesake(group)).then(|| SavedGroup::of(key, group, self, now)),
-                    total_outage: self.total_outages.save(key, now),
-                },
-            ))
+            let runs = GroupRuns {
+                leader: group.changes.last_leader(),
+                members,
+                restarts: group.restarts.save(now),
+                removed: group.removals.save(now),
+                membership: (!self.has_namesake(group)).then(|| SavedGroup::of(key, group, self, now)),
+                total_outage: self.total_outages.save(key, now),
+            };
+            Some((key.clone(), runs))
         };
         let groups: BTreeMap<_, _> = self.groups().map(of).collect::<Option<_>>()?;
         let peers = self.groups().flat_map(|(_, group)| group.peers.values());
