@@ -63,8 +63,7 @@ impl HealthPlan {
     /// Returns the least that a group's servers must list for their health checks.
     pub(crate) fn least_detail(group: &[TargetServer]) -> ListDetail {
         let checks_all = |it: &TargetServer| {
-            it.health_method() == Ok(HealthMethod::Accounts)
-                && it.accounts.is_some_and(|count| count <= FEW_ACCOUNTS)
+            it.checks_consumers() && it.accounts.is_some_and(|count| count <= FEW_ACCOUNTS)
         };
         if group.iter().all(checks_all) { ListDetail::Accounts } else { ListDetail::Streams }
     }

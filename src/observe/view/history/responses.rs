@@ -124,9 +124,8 @@ impl History {
     /// shortens the server's recorded silence, may cancel an earlier stop announcement, and marks its group
     /// as reachable.
     fn was_alive(&mut self, server: &Server, at: Stamp) {
-        let group_of = self.group_of.get(&server.domain);
-        let Some(group) = group_of.and_then(|group_of| group_of.get(&server.peer)) else { return };
-        let Some(group) = self.groups.get_mut(group) else { return };
+        let Some(key) = self.group_of(&ServerKey::of(server)).cloned() else { return };
+        let Some(group) = self.groups.get_mut(&key) else { return };
         group.unheard = None;
         let Some(peer) = group.peers.get_mut(&server.peer) else { return };
         peer.trackers.change(|trackers| {
