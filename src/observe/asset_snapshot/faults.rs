@@ -254,11 +254,9 @@ impl FaultReports {
 
     /// Returns the servers whose health check failed or skipped the replicas, each with the reason.
     pub(crate) fn unchecked(&self) -> impl Iterator<Item = (PeerId, String)> {
-        self.checks.iter().filter_map(|(server, check)| {
-            Some((
-                *server,
-                check.as_ref().map_or_else(|why| Some(why.clone()), HealthCheck::unchecked_reason)?,
-            ))
+        self.checks.iter().filter_map(|(server, check)| match check {
+            Ok(check) => Some((*server, check.unchecked_reason()?)),
+            Err(why) => Some((*server, why.clone())),
         })
     }
 
