@@ -10,12 +10,9 @@ pub(crate) type Version = (u32, u32, u32, bool);
 
 /// Parses a version; `None` if the text is not a version.
 pub(crate) fn version(text: &str) -> Option<Version> {
-    let (numbers, rest) = match text.split_once(['-', '+']) {
-        Some((numbers, rest)) => (numbers, Some(rest)),
-        None => (text, None),
-    };
+    let numbers = text.split(['-', '+']).next()?;
     let mut parts = numbers.split('.').map(|part| part.parse::<u32>().ok());
-    let version = (parts.next()??, parts.next()??, parts.next()??, rest.is_none());
+    let version = (parts.next()??, parts.next()??, parts.next()??, numbers == text);
     parts.next().is_none().then_some(version)
 }
 
@@ -39,7 +36,7 @@ fn numbers(text: &str) -> Option<(u32, u32, u32)> {
 /// peers from its own list without a majority. Later versions step down when they lose the majority (measured
 /// on 2.12.8).
 pub(crate) fn decides_alone(text: &str) -> Option<bool> {
-    let (major, minor, patch, _) = version(text)?;
+    let (major, minor, patch) = numbers(text)?;
     Some(match (major, minor) {
         (2, 11) => patch >= 12,
         (2, 12) => patch >= 4,
@@ -59,7 +56,7 @@ pub(crate) fn responds_in_lame_duck_mode(text: &str) -> bool {
 
 /// Whether an operator can lower the quorum on a server of this version.
 pub(crate) fn has_rescue(text: &str) -> bool {
-    version(text).is_none_or(|(major, minor, ..)| (major, minor) >= (2, 15))
+    numbers(text).is_none_or(|it| it >= (2, 15, 0))
 }
 
 /// Whether a server of this version responds to `RAFTZ`.
