@@ -47,11 +47,9 @@ use inconsistencies::Inconsistencies;
 
 pub(crate) use ages::HistoryTimes;
 pub(crate) use contact::TermLength;
-pub(crate) use history::{AlertedGroup, History, SavedHistory, read_leniently};
-pub(crate) use history::{SavedRuns, is_possible_size};
+pub(crate) use history::{AlertedGroup, History, SavedHistory, SavedRuns, is_possible_size, read_leniently};
 pub(crate) use load::{Load, Run};
-pub(crate) use mesh::MESH_MAX;
-pub(crate) use mesh::RouteMesh;
+pub(crate) use mesh::{MESH_MAX, RouteMesh};
 pub(crate) use meta_health::{HealthReport, HealthRequest, MetaHealth};
 pub(crate) use remarks::{RemarkKind, RemarkScope, Remarks};
 pub(crate) use restarts::{CrashLoop, LOOP_WINDOW, Restarts};
@@ -59,10 +57,9 @@ pub(crate) use stores::{LossEvidence, LostStores, StoreUsage, Stores};
 pub(crate) use streak::Streak;
 pub(crate) use total_outages::{OutageStage, TotalOutage};
 pub(crate) use trackers::ROUTE_TIMEOUT_MIN;
-pub(crate) use types::label;
 pub(crate) use types::{
     Answer, Authority, Contact, EpochFacts, GroupView, LeaderChange, Opinion, Part, PeerView, Removed,
-    RemovedPeer, Route, ServerView, Symptoms, UnagreedRemoval,
+    RemovedPeer, Route, ServerView, Symptoms, UnagreedRemoval, label,
 };
 
 /// At most this many missing servers and bad replies are listed.

@@ -27,9 +27,9 @@ use std::time::Duration;
 pub(crate) use advisory::{Advisory, AdvisoryKind, ELECTIONS, SUBJECTS as ADVISORIES, decode_advisory};
 pub(crate) use route::{RouteTo, Traffic};
 pub(crate) use statsz::Statsz;
-pub(crate) use version::{Version, decides_alone, version};
 pub(crate) use version::{
-    has_raftz, has_rescue, healthz_can_deadlock, hides_write_error_from_healthz, responds_in_lame_duck_mode,
+    Version, decides_alone, has_raftz, has_rescue, healthz_can_deadlock, hides_write_error_from_healthz,
+    responds_in_lame_duck_mode, version,
 };
 
 use serde::{Deserialize, Serialize};

@@ -32,8 +32,7 @@ use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Ended, EpochData, Respondent, ServerKey};
 use crate::observe::wire::Server;
 pub(crate) use runs::SavedRuns;
-pub(crate) use saved::is_possible_size;
-pub(crate) use saved::{AlertedGroup, SavedHistory, read_leniently};
+pub(crate) use saved::{AlertedGroup, SavedHistory, is_possible_size, read_leniently};
 
 /// A server that is in no meta group is still expected for this long after its last response.
 const OUTSIDER_EXPECTED: Duration = Duration::from_mins(1);
