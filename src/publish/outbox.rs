@@ -79,7 +79,7 @@ struct Entry {
 /// critical events. Within each severity, it evicts superseded events first, then events of resolved
 /// incidents, and then the rest, oldest first. The latest event of a firing critical alert is therefore
 /// evicted last.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
     /// The events by their place, which is a sequence number assigned on insertion.
     entries: BTreeMap<u64, Entry>,
@@ -103,20 +103,7 @@ pub(crate) struct Outbox {
 impl Outbox {
     /// Creates an outbox for at most `limit` events.
     pub(crate) fn new(limit: usize) -> Self {
-        Self {
-            entries: BTreeMap::new(),
-            next_place: 0,
-            by_id: BTreeMap::new(),
-            incidents: BTreeMap::new(),
-            superseded: BTreeSet::new(),
-            by_drop_priority: BTreeSet::new(),
-            stages: Stages::default(),
-            ready: BTreeSet::new(),
-            limit: limit.max(1),
-            dropped: 0,
-            delivered: 0,
-            losses: Vec::new(),
-        }
+        Self { limit: limit.max(1), ..Self::default() }
     }
 
     /// Adds a new event, which is held until [`Self::release`]. If `repeat_at` is set, the event is published
