@@ -116,20 +116,10 @@ impl ReplicatedState {
 
     /// Validates the state, converts its times to this watcher's clock, and adds `prefix` to its subjects.
     pub(crate) fn read(self, prefix: &str, now: Stamp) -> Restored {
-        let mut restored = Restored::default();
-        for alert in self.alerts {
-            match alert.restore(now) {
-                Some(alert) => restored.alerts.push(alert),
-                None => restored.refused += 1,
-            }
-        }
-        for event in self.waiting {
-            match event.restore(prefix) {
-                Some(event) => restored.waiting.push(event),
-                None => restored.refused += 1,
-            }
-        }
-        restored
+        let saved = self.alerts.len() + self.waiting.len();
+        let alerts: Vec<_> = self.alerts.into_iter().filter_map(|alert| alert.restore(now)).collect();
+        let waiting: Vec<_> = self.waiting.into_iter().filter_map(|event| event.restore(prefix)).collect();
+        Restored { refused: saved - alerts.len() - waiting.len(), alerts, waiting }
     }
 
     /// Whether the state contains no alerts and no events.
