@@ -40,8 +40,12 @@ pub(super) struct EventText {
 }
 
 impl EventText {
+    fn new(headline: String, description: String) -> Self {
+        Self { headline, description, ..Self::default() }
+    }
+
     fn plain(headline: String) -> Self {
-        Self { description: headline.clone(), headline, ..Self::default() }
+        Self::new(headline.clone(), headline)
     }
 
     /// Adds the warning about removed servers to the text of an event that already names them.
@@ -97,21 +101,14 @@ pub(super) fn of_unconfirmed_resolution(reason: Reason, subject: &str) -> Option
     } else {
         return None;
     };
-    Some(EventText {
-        headline,
-        description: description + " without a confirmed recovery",
-        ..EventText::default()
-    })
+    Some(EventText::new(headline, description + " without a confirmed recovery"))
 }
 
 /// Returns the text for an alert that resolves because its group is listed in `--retired`.
 pub(super) fn of_retirement(alert: &Alert) -> EventText {
     let headline = format!("meta group {} was retired", alert.identity.group);
-    EventText {
-        description: format!("{headline} with --retired, so its alerts were closed"),
-        headline,
-        ..EventText::default()
-    }
+    let description = format!("{headline} with --retired, so its alerts were closed");
+    EventText::new(headline, description)
 }
 
 /// Returns the text for a META_007 alert that expires, which must not read as if the servers were back.
@@ -211,11 +208,8 @@ pub(super) fn of_group(
         let (check, diagnosis) = (alert.identity.check, &alert.diagnosis);
         if check == code::META_101 {
             let headline = site_headline(group, alert.state == State::Suspected);
-            return EventText {
-                description: with_reasons(&headline, result),
-                headline,
-                ..EventText::default()
-            };
+            let description = with_reasons(&headline, result);
+            return EventText::new(headline, description);
         }
         let description = group_fault(check, group, result, diagnosis);
         let headline = group_phrases(check, group, result, diagnosis).0;
