@@ -301,11 +301,7 @@ pub(super) fn diagnosis(diagnosis: &[Diagnosis]) -> String {
     let quoted = |quoted: &Diagnosis| format!(". {}", quoted.in_words());
     let mut quoted: String = diagnosis.iter().take(QUOTED_MAX).map(quoted).collect();
     if quoted.len() > QUOTED_BYTES_MAX {
-        let mut end = QUOTED_BYTES_MAX;
-        while !quoted.is_char_boundary(end) {
-            end -= 1;
-        }
-        quoted.truncate(end);
+        quoted.truncate(quoted.floor_char_boundary(QUOTED_BYTES_MAX));
         quoted.push('…');
     }
     quoted
