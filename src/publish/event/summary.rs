@@ -152,15 +152,12 @@ pub(super) fn of_peer(
                 && !is_gone_for_good(result)
                 && usual.is_some();
             let what = offline(name, result);
-            let (headline, in_full) = match (reason == Reason::Reminder, has_crashed) {
-                (true, true) => {
-                    (format!("{name} crashed {duration} ago"), format!("{what}, for {duration} now"))
-                }
-                (true, false) => {
-                    (format!("{what}, for {duration} now"), format!("{what}, for {duration} now"))
-                }
-                (false, true) => (format!("{name} crashed"), what),
-                (false, false) => (what.clone(), what),
+            let is_reminder = reason == Reason::Reminder;
+            let in_full = if is_reminder { format!("{what}, for {duration} now") } else { what };
+            let headline = match (has_crashed, is_reminder) {
+                (true, true) => format!("{name} crashed {duration} ago"),
+                (true, false) => format!("{name} crashed"),
+                (false, _) => in_full.clone(),
             };
             let confirmed = if is_confirmed { ", now confirmed by the servers" } else { "" };
             // A leader that cannot write to its disk may stop listing its peers, so the number online is
@@ -264,16 +261,15 @@ pub(super) fn of_condition(
     now: Stamp,
 ) -> EventText {
     let duration = human_duration(now.since(alert.since));
+    let words = result.and_then(|result| result.problem.words.clone());
+    let is_downgraded = result.is_some_and(|it| it.problem.rules_out_critical && !it.verdict.is_well());
     let headline = match (alert.state, reason) {
         (State::Resolved, Reason::Removed) => format!("{subject} was removed from the meta group"),
-        (State::Resolved, _)
-            if result.is_some_and(|it| it.problem.rules_out_critical && !it.verdict.is_well()) =>
-        {
-            let left = result.and_then(|result| result.problem.words.clone());
-            format!("no longer critical: {}", left.unwrap_or_else(|| format!("{} in {subject}", check.title)))
+        (State::Resolved, _) if is_downgraded => {
+            let left = words.unwrap_or_else(|| format!("{} in {subject}", check.title));
+            format!("no longer critical: {left}")
         }
         (State::Resolved, _) => {
-            let words = result.and_then(|result| result.problem.words.clone());
             words.unwrap_or_else(|| format!("{} again after {duration}", well(check, subject)))
         }
         (State::Firing | State::Suspected, Reason::Reminder) => {
