@@ -1,6 +1,6 @@
 //! Describes a finding directly, for reports that can't reuse the text of an alert.
 
-use super::summary;
+use super::summary::{self, EventText};
 use crate::base::code;
 use crate::decide::advice::{self, AdviceContext};
 use crate::decide::check::{self, Finding, Verdict};
@@ -19,21 +19,19 @@ pub(crate) struct Explained {
 pub(crate) fn explain_finding(result: &Finding, context: AdviceContext<'_>) -> Option<Explained> {
     let AdviceContext { group, diagnosis, .. } = context;
     let name = result.peer.map(|id| group.label_of(id));
-    let check = check::by_code(result.check)?;
-    let headline = match (result.verdict, name) {
-        (Verdict::Fault | Verdict::Suspect, name) if check.about == check::Subject::Condition => {
+    let check = check::by_code(result.check).filter(|_| result.verdict.is_bad())?;
+    let headline = match name {
+        _ if check.about == check::Subject::Condition => {
             let subject = name.unwrap_or_else(|| format!("meta group {}", group.key));
-            summary::with_removals(summary::condition(check, &subject, Some(result)), result, group)
+            let text = EventText::plain(summary::condition(check, &subject, Some(result)));
+            text.with_removals(result, group).description
         }
-        (Verdict::Fault, Some(name)) => check::offline(&name, Some(result)),
-        (Verdict::Suspect, Some(name)) => summary::suspected(&name, Some(result)),
-        (Verdict::Fault | Verdict::Suspect, None) if check.code == code::META_101 => {
-            summary::group_headline(result.check, group, Some(result), diagnosis)
+        Some(name) if result.verdict == Verdict::Fault => check::offline(&name, Some(result)),
+        Some(name) => summary::suspected(&name, Some(result)),
+        None if check.code == code::META_101 => {
+            summary::group_headline(check.code, group, Some(result), diagnosis)
         }
-        (Verdict::Fault | Verdict::Suspect, None) => {
-            summary::group_fault(result.check, group, Some(result), diagnosis)
-        }
-        (Verdict::Clear | Verdict::Gone | Verdict::Unknown, _) => return None,
+        None => summary::group_fault(check.code, group, Some(result), diagnosis),
     };
     Some(Explained { headline, advice: advice::for_finding(result, context) })
 }

@@ -44,7 +44,7 @@ impl EventText {
         Self { headline, description, ..Self::default() }
     }
 
-    fn plain(headline: String) -> Self {
+    pub(super) fn plain(headline: String) -> Self {
         Self::new(headline.clone(), headline)
     }
 
@@ -114,11 +114,6 @@ pub(super) fn of_retirement(alert: &Alert) -> EventText {
 /// Returns the text for a META_007 alert that expires, which must not read as if the servers were back.
 pub(super) fn of_lasting_removal(removed: RemovedNames) -> EventText {
     EventText::plain(removed.are_still_removed()).warning_of(removed)
-}
-
-/// Returns a fault's headline with the removals that may be its reason, for a report.
-pub(super) fn with_removals(headline: String, result: &Finding, group: &GroupView) -> String {
-    EventText::plain(headline).with_removals(result, group).description
 }
 
 /// Whether the peer has restarted since its alert began. If so, it was really down, even if the alert never
