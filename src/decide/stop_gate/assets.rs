@@ -1,7 +1,7 @@
 //! Evaluates how a stop affects each stream and consumer. Both are called *assets* here. A replica with a
 //! *gap* is missing older messages, and one without gaps is *complete*.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::decision::{AssetQuorum, EvidenceKind, GateDecision};
 use super::members::{RemainingQuorum, absence, is_out};
@@ -96,7 +96,7 @@ impl AssetDecision {
         let is_among = |key: &_, names: &BTreeSet<&String>| {
             !names.is_empty() && snapshots.names_of(key).iter().any(|name| names.contains(name))
         };
-        let stopped: BTreeMap<_, _> = stopped_streams(snapshots, group, &stopping).collect();
+        let stopped = stopped_streams(snapshots, group, &stopping);
         for asset in snapshots.assets() {
             cannot_write.extend(asset.members(ReplicaState::cannot_write));
             gaps.add(&asset, &snapshots.later);
