@@ -46,7 +46,6 @@ pub(crate) use decision::{
 pub(crate) use evidence::GateEvidence;
 pub(crate) use known_gaps::KnownGaps;
 pub(crate) use members::RemainingQuorum;
-use outsiders::StandaloneServers;
 pub(crate) use outsiders::{DeletionCause, DoomedServer};
 pub(crate) use restart_loss::{RestartLoss, Upgrade};
 

@@ -13,9 +13,10 @@ use super::decision::LAST_POLL_AGE_MAX;
 use super::descriptors::DescriptorEvidence;
 use super::evidence::{AssetDecisions, GateEvidence};
 use super::members::{has_announced_its_stop, may_miss_a_distant_peer, members, meta_quorum};
+use super::outsiders::standalone_streams;
 use super::routes::{RouteEvidence, RouteState, heartbeat_request, pairs};
 use super::snapshots::GroupSnapshots;
-use super::{KnownGaps, StandaloneServers, StopRequest};
+use super::{KnownGaps, StopRequest};
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::Rules;
@@ -202,7 +203,7 @@ async fn find_standalone(
     servers: &mut impl Servers,
     assets: &AssetDecisions,
     view: &ClusterView,
-) -> Result<StandaloneServers, Failure> {
+) -> Result<BTreeMap<PeerId, u64>, Failure> {
     let (mut wanted, mut replies) = (BTreeSet::new(), Vec::new());
     for ((_, key), alternatives) in assets {
         let Some(group) = view.group(key) else { continue };
@@ -217,7 +218,7 @@ async fn find_standalone(
     if !wanted.is_empty() {
         servers.send(Request::Standalone(&mut replies, wanted)).await?;
     }
-    Ok(StandaloneServers::of(&replies))
+    Ok(standalone_streams(&replies))
 }
 
 /// The state that is shared by the polls of one `ok-to-stop` evaluation.

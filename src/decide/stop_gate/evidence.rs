@@ -9,7 +9,7 @@ use super::descriptors::DescriptorEvidence;
 use super::members::{RemainingQuorum, has_stopped_following, is_out, members, meta_quorum};
 use super::routes::{RouteEvidence, RouteState, pairs};
 use super::snapshots::GroupSnapshots;
-use super::{DeletionCause, DoomedServer, KnownGaps, REPLICATED, StandaloneServers, StopRequest, any};
+use super::{DeletionCause, DoomedServer, KnownGaps, REPLICATED, StopRequest, any};
 use crate::base::failure::Why;
 use crate::base::name::{Name, PeerId, ShortNames};
 use crate::base::text::{join_some, printable};
@@ -37,7 +37,8 @@ pub(crate) struct GateEvidence {
     pub(super) watcher: WatcherResponse,
     /// Whether a watcher keeps an inventory, but did not send it.
     pub(super) lacks_inventory: bool,
-    pub(super) standalone: StandaloneServers,
+    /// How many streams each silent peer holds that is running as a standalone server.
+    pub(super) standalone: BTreeMap<PeerId, u64>,
 }
 
 impl GateEvidence {
@@ -221,12 +222,11 @@ impl GroupStop<'_> {
 
     fn deletion_cause(&self, peer: PeerId) -> Option<DeletionCause> {
         let GateEvidence { standalone, descriptors, .. } = self.evidence;
-        let lacks_snapshot = || {
-            descriptors
-                .may_lack_meta_snapshot(self.last.peer(peer)?, self.snapshots)
-                .then_some(DeletionCause::NoMetaSnapshot)
-        };
-        standalone.has_streams(peer).then_some(DeletionCause::Standalone).or_else(lacks_snapshot)
+        if standalone.get(&peer).is_some_and(|streams| *streams > 0) {
+            return Some(DeletionCause::Standalone);
+        }
+        let lacks_snapshot = descriptors.may_lack_meta_snapshot(self.last.peer(peer)?, self.snapshots);
+        lacks_snapshot.then_some(DeletionCause::NoMetaSnapshot)
     }
 
     /// A remaining server without descriptors was counted in the quorums, but would fail in the elections that the stop

@@ -82,13 +82,6 @@ impl DoomedServer {
     }
 }
 
-/// The silent peers that are running as standalone servers, which only a direct connection can reach.
-#[derive(Debug, Default)]
-pub(super) struct StandaloneServers {
-    /// How many streams each standalone server holds.
-    streams: BTreeMap<PeerId, u64>,
-}
-
 #[derive(Deserialize)]
 struct Reply {
     server: Sender,
@@ -107,15 +100,10 @@ struct Data {
     meta_cluster: Option<IgnoredAny>,
 }
 
-impl StandaloneServers {
-    /// Reads the servers' own `JSZ` replies.
-    pub(super) fn of(replies: &[Vec<u8>]) -> Self {
-        let replies = replies.iter().filter_map(|payload| serde_json::from_slice::<Reply>(payload).ok());
-        let standalone = replies.filter(|it| it.data.meta_cluster.is_none());
-        Self { streams: standalone.map(|it| (PeerId::of_server(&it.server.name), it.data.streams)).collect() }
-    }
-
-    pub(super) fn has_streams(&self, peer: PeerId) -> bool {
-        self.streams.get(&peer).is_some_and(|streams| *streams > 0)
-    }
+/// Returns how many streams each standalone server holds, from the own `JSZ` replies of silent peers, which only a
+/// direct connection can reach.
+pub(super) fn standalone_streams(replies: &[Vec<u8>]) -> BTreeMap<PeerId, u64> {
+    let replies = replies.iter().filter_map(|payload| serde_json::from_slice::<Reply>(payload).ok());
+    let standalone = replies.filter(|it| it.data.meta_cluster.is_none());
+    standalone.map(|it| (PeerId::of_server(&it.server.name), it.data.streams)).collect()
 }
