@@ -449,9 +449,7 @@ impl<'a> RemainingReplicas<'a> {
         let because = laggards.chain(because).chain(membership).chain(fallen).collect();
         let in_memory = loses_messages.then_some(RestartLoss::OnlyCopyInMemory);
         let losses: Vec<_> = in_memory.into_iter().chain(self.restart_losses.iter().copied()).collect();
-        let lacks_account = |peer| {
-            evidence.snapshots.later.servers.get(&peer).is_some_and(|it| it.lacks_account_of(asset.key))
-        };
+        let lacks_account = |peer| evidence.snapshots.lacks_account(peer, asset.key);
         let online = asset.members(|state| state != ReplicaState::Offline).count();
         AssetQuorum {
             asset: AffectedAsset::new(asset.key, &evidence.snapshots.earlier.accounts, size, online),
@@ -469,26 +467,22 @@ impl<'a> RemainingReplicas<'a> {
     }
 
     fn why(&self, evidence: AssetEvidence<'_>, peer: PeerId, own: &JudgedReplica) -> String {
-        let listed = evidence.snapshots.earlier.peer_names.get(&peer);
-        let name = listed.map_or_else(|| evidence.group.label_of(peer), ToString::to_string);
+        let AssetEvidence { group, snapshots, .. } = evidence;
+        let listed = snapshots.earlier.peer_names.get(&peer);
+        let name = listed.map_or_else(|| group.label_of(peer), ToString::to_string);
         let key = self.asset.key;
         let description = describe_replica(&name, own.state);
-        match (own.state, evidence.snapshots.later.health.get(&(key.clone(), peer))) {
-            (ReplicaState::Offline, _) => evidence
-                .snapshots
-                .cannot_write(peer)
-                .or_else(|| evidence.group.peer(peer).map(|peer| absence(peer, &name)))
-                .unwrap_or(description),
+        match (own.state, snapshots.later.health.get(&(key.clone(), peer))) {
+            (ReplicaState::Offline, _) => {
+                let absent = || group.peer(peer).map(|peer| absence(peer, &name));
+                snapshots.cannot_write(peer).or_else(absent).unwrap_or(description)
+            }
             (ReplicaState::InSync, _) if own.is_observer => {
                 format!("{name} is an observer and cannot become leader")
             }
             (ReplicaState::InSync, _) => self.fullest.map_or(description, |other| {
                 let fewer = self.asset.comparison.shortfall(peer, other).unwrap_or(0);
-                format!(
-                    "{name} has {} fewer than {}",
-                    counted(fewer, "message"),
-                    evidence.group.label_of(other)
-                )
+                format!("{name} has {} fewer than {}", counted(fewer, "message"), group.label_of(other))
             }),
             (ReplicaState::Behind, _) => {
                 format!("{name} is at sequence {} of {}", own.sequence, self.asset.target)
@@ -502,8 +496,7 @@ impl<'a> RemainingReplicas<'a> {
                 format!("{name} is missing {} that another replica has", counted(own.missing, "message"))
             }
             (ReplicaState::Missing, health) => {
-                let is_off =
-                    evidence.snapshots.later.servers.get(&peer).is_some_and(|it| it.lacks_account_of(key));
+                let is_off = snapshots.lacks_account(peer, key);
                 let off = is_off
                     .then(|| format!(", and has JetStream disabled for account {}", printable(&key.account)));
                 let said = match health {

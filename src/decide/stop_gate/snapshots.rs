@@ -69,6 +69,11 @@ impl GroupSnapshots {
         Some(format!("{} reports \"{error}\"", target.name))
     }
 
+    /// Whether the server has JetStream disabled for the asset's account.
+    pub(super) fn lacks_account(&self, server: PeerId, key: &AssetKey) -> bool {
+        self.later.servers.get(&server).is_some_and(|it| it.lacks_account_of(key))
+    }
+
     /// Evaluates the replicas of each stream and consumer, except those whose stream was gone in the third
     /// snapshot.
     pub(super) fn assets(&self) -> impl Iterator<Item = JudgedAsset<'_>> {
