@@ -168,7 +168,13 @@ impl Alert {
         })
     }
 
-    pub(super) fn mark_resolved(&mut self) {
+    /// Resolves the alert without evidence of a recovery, and returns the transition to publish.
+    pub(super) fn close(&mut self, reason: Reason, now: Stamp) -> Transition {
+        self.mark_resolved();
+        self.transition(reason, None, now)
+    }
+
+    fn mark_resolved(&mut self) {
         self.state = State::Resolved;
         self.diagnosis.clear();
         self.followed_up.clear();

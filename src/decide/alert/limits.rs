@@ -176,10 +176,7 @@ impl AlertTable {
             let displaced =
                 self.groups.displaced(&identity.group, is_critical(finding), &self.alerts, now)?;
             let mut displaced = self.alerts.remove(&displaced)?;
-            if displaced.is_open() {
-                displaced.mark_resolved();
-                resolution = Some(displaced.transition(Reason::Displaced, None, now));
-            }
+            resolution = displaced.is_open().then(|| displaced.close(Reason::Displaced, now));
         }
         let since = self.groups.opened(&identity.group, finding.problem.since.unwrap_or(now), now);
         self.groups.count(&identity.group, now).minor += usize::from(!is_critical(finding));
@@ -194,8 +191,7 @@ impl AlertTable {
         for alert in self.alerts.values_mut().filter(|alert| alert.is_open()) {
             if shown.superseded.contains(&alert.identity.group) || now.since(alert.shown) >= UNSHOWN_MAX {
                 if transitions.len() < TRANSITIONS_MAX {
-                    alert.mark_resolved();
-                    transitions.push(alert.transition(Reason::Forgotten, None, now));
+                    transitions.push(alert.close(Reason::Forgotten, now));
                 }
             } else if !shown.whole {
                 // An empty or incomplete epoch doesn't prove that the peer or group is gone, so restart the

@@ -16,11 +16,6 @@ impl AlertTable {
     pub(crate) fn resolve_replaced(&mut self, now: Stamp) -> Vec<Transition> {
         let incidents = std::mem::take(&mut self.replaced_incidents);
         let alerts = self.alerts.values_mut().filter(|it| it.is_open() && incidents.contains(&it.incident));
-        alerts
-            .map(|alert| {
-                alert.mark_resolved();
-                alert.transition(Reason::Forgotten, None, now)
-            })
-            .collect()
+        alerts.map(|alert| alert.close(Reason::Forgotten, now)).collect()
     }
 }
