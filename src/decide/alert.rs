@@ -302,11 +302,8 @@ impl AlertTable {
     pub(crate) fn announced_cause(&self, identity: &Identity) -> Option<CauseKind> {
         let alert =
             self.alerts.get(identity).filter(|alert| alert.state == State::Firing && !alert.runs_again())?;
-        alert
-            .announced_causes
-            .last()
-            .and_then(|(_, cause)| *cause)
-            .filter(|cause| *cause != CauseKind::Unknown)
+        let (_, cause) = alert.announced_causes.last()?;
+        cause.filter(|cause| *cause != CauseKind::Unknown)
     }
 
     /// Returns the open alert of a finding, if no follow-up `HEALTHZ` or `RAFTZ` request has been sent for
