@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Check, Context, Finding, ProbableCause, Problem, Subject, Verdict, Witness};
+use super::{Check, Context, Finding, ProbableCause, Subject, Verdict, Witness};
 use crate::base::code;
 use crate::base::name::Name;
 use crate::base::rules::{DISAGREEMENT_MIN, STANDING_EPOCHS_MIN};
@@ -34,24 +34,18 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
     // still follow another leader.
     let is_one_side = group.quorum_gone() && context.is_open(&result);
     let agreed = group.authority.is_some() && disagreement.is_none() && !is_one_side;
-    result.verdict = match (lasting, agreed) {
-        (Some(_), _) => Verdict::Fault,
-        (None, true) => Verdict::Clear,
-        (None, false) => Verdict::Unknown,
-    };
     if let Some(streak) = lasting {
         let named = group.named_leaders.iter().take(16).map(|(member, leader)| match leader {
             Some(leader) => format!("{member} reports {leader} as leader"),
             None => format!("{member} reports no leader"),
         });
-        let problem = Problem {
-            grounds: Some(Grounds::Observed),
-            witnesses: vec![Witness::Disagreement],
-            since: Some(streak.since),
-            ..Problem::default()
-        };
-        result.problem = problem.into();
+        result.verdict = Verdict::Fault;
+        result.problem.grounds = Some(Grounds::Observed);
+        result.problem.witnesses = vec![Witness::Disagreement];
+        result.problem.since = Some(streak.since);
         result.explain(ProbableCause::LeaderDisputed, named.collect());
+    } else if agreed {
+        result.verdict = Verdict::Clear;
     }
     results.push(result);
 }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::{Check, Context, Finding, Problem, Subject, Verdict, Witness};
+use super::{Check, Context, Finding, Subject, Verdict, Witness};
 use crate::base::code;
 use crate::base::rules::{STANDING_EPOCHS_MIN, UNHEARD_MIN};
 use crate::base::stamp::human_duration;
@@ -45,14 +45,10 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
         let duration = human_duration(context.now.since(streak.since));
         let others = if group.neighbours_answer { "other servers in their cluster" } else { "other servers" };
         let because = vec![format!("none of them has responded for {duration}, but {others} have")];
-        let problem = Problem {
-            grounds: (verdict == Verdict::Fault).then_some(Grounds::Observed),
-            witnesses: vec![Witness::Unheard],
-            since: Some(streak.since),
-            is_impact_local: !group.neighbours_answer,
-            ..Problem::default()
-        };
-        result.problem = problem.into();
+        result.problem.grounds = (verdict == Verdict::Fault).then_some(Grounds::Observed);
+        result.problem.witnesses = vec![Witness::Unheard];
+        result.problem.since = Some(streak.since);
+        result.problem.is_impact_local = !group.neighbours_answer;
         result.explain(CauseKind::GroupUnheard.into(), because);
     }
     results.push(result);
