@@ -225,30 +225,25 @@ impl<'a> GroupInventory<'a> {
         });
         let assets = parts.collect::<Vec<_>>().join(", ");
         let due_to: BTreeSet<PeerId> = broken.iter().flat_map(|it| self.cannot_write(it)).collect();
-        let lacks_account = broken.iter().any(|it| self.lack_account(it).next().is_some());
-        let (probable_cause, words) = if due_to.is_empty() && lacks_account {
-            (ProbableCause::AccountDisabled, format!("{assets}: the account lost JetStream"))
-        } else if due_to.is_empty() && broken.iter().any(|it| self.replaying(it).next().is_some()) {
-            (ProbableCause::FollowersReplaying, format!("{assets}: the followers cannot catch up"))
-        } else if due_to.is_empty() {
-            let lacks_only_servers = broken.iter().all(|it| {
-                let otherwise = AssetCondition { unassigned: 0, ..it.condition.clone() };
-                it.condition.unassigned > 0 && !otherwise.is_broken()
-            });
-            let probable_cause = if lacks_only_servers {
-                ProbableCause::ReplicasUnassigned
-            } else if broken.iter().all(|it| it.condition.has_gap()) {
-                ProbableCause::ReplicasIncomplete
-            } else {
-                ProbableCause::AssetsBroken
-            };
-            (probable_cause, format!("{assets} with all peers online"))
-        } else {
+        let lacks_only_servers = |it: &&Placement| {
+            let otherwise = AssetCondition { unassigned: 0, ..it.condition.clone() };
+            it.condition.unassigned > 0 && !otherwise.is_broken()
+        };
+        let all_online = format!("{assets} with all peers online");
+        let (probable_cause, words) = if !due_to.is_empty() {
             let error = first.iter().find_map(|(.., it)| it.condition.errors.values().next());
-            (
-                ProbableCause::ReplicasCannotWrite,
-                format!("{assets}: {}", self.cause(&due_to, error.map(|it| &**it))),
-            )
+            let cause = self.cause(&due_to, error.map(|it| &**it));
+            (ProbableCause::ReplicasCannotWrite, format!("{assets}: {cause}"))
+        } else if broken.iter().any(|it| self.lack_account(it).next().is_some()) {
+            (ProbableCause::AccountDisabled, format!("{assets}: the account lost JetStream"))
+        } else if broken.iter().any(|it| self.replaying(it).next().is_some()) {
+            (ProbableCause::FollowersReplaying, format!("{assets}: the followers cannot catch up"))
+        } else if broken.iter().all(lacks_only_servers) {
+            (ProbableCause::ReplicasUnassigned, all_online)
+        } else if broken.iter().all(|it| it.condition.has_gap()) {
+            (ProbableCause::ReplicasIncomplete, all_online)
+        } else {
+            (ProbableCause::AssetsBroken, all_online)
         };
         let because = first.iter().take(NAMED_MAX).filter_map(|(_, key, it)| self.reason(key, it)).collect();
         let mut result =
