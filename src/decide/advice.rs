@@ -81,15 +81,6 @@ fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
     Advice { action, command: Some(command.into()), kind: None }
 }
 
-/// Advises restarting a server that still works. `condition` starts the sentence, as in "if it falls further
-/// behind".
-fn restart(condition: &str) -> Advice {
-    instruct(format!(
-        "{condition}, restart it at a quiet time, once all other servers have caught up. That empties its \
-         R1 memory streams, so first read `metawatch explain restart`"
-    ))
-}
-
 /// Advises a step-down of the meta leader. The `nats` command refuses to run while two meta groups respond, so
 /// the advice also names the runbook entry that has the request.
 fn step_down(action: &str, entry: &str) -> Advice {

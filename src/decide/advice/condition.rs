@@ -1,6 +1,6 @@
 //! Advice for a peer or group that works but needs attention, for example because its storage is filling up.
 
-use super::{instruct, raft, restart, run, step_down};
+use super::{instruct, raft, run, step_down};
 use crate::base::text::printable;
 use crate::message::{Advice, CauseKind};
 
@@ -48,7 +48,10 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
         CauseKind::Behind => vec![
             instruct(format!("do not stop another server until {shown} has caught up")),
             instruct(format!("check the disk, the load and the network of {shown}")),
-            restart("if it falls further behind"),
+            instruct(
+                "if it falls further behind, restart it at a quiet time, once all other servers have caught up. \
+                 That empties its R1 memory streams, so first read `metawatch explain restart`",
+            ),
         ],
         CauseKind::VersionMismatch => vec![
             instruct(format!(
