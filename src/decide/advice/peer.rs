@@ -47,10 +47,6 @@ impl PeerCase<'_> {
         Some(run(action, format!("nats server request jetstream-health --js-enabled --name={name}")))
     }
 
-    fn remove_if_on_purpose(&self) -> Advice {
-        self.remove("if JetStream was disabled on purpose")
-    }
-
     fn start_otherwise(&self) -> Advice {
         match self.name {
             Some(name) => instruct(format!(
@@ -69,11 +65,12 @@ impl PeerCase<'_> {
         ))
     }
 
-    fn configure(&self) -> Advice {
-        instruct(format!(
+    fn remove_or_configure(&self) -> [Advice; 2] {
+        let configure = instruct(format!(
             "if not, and most servers still run JetStream, enable it in the configuration of {} and restart it",
             self.shown()
-        ))
+        ));
+        [self.remove("if JetStream was disabled on purpose"), configure]
     }
 
     /// Advises fixing the problem that disabled JetStream.
@@ -155,10 +152,7 @@ impl PeerCase<'_> {
 #[expect(clippy::wildcard_enum_match_arm, reason = "with any other cause, its server may run")]
 pub(crate) fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
     let shown = case.shown();
-    if let Some(advice) = by_diagnosis(case) {
-        return advice;
-    }
-    if let Some(advice) = for_condition(cause, case.name) {
+    if let Some(advice) = by_diagnosis(case).or_else(|| for_condition(cause, case.name)) {
         return advice;
     }
     match cause {
@@ -301,7 +295,7 @@ fn by_diagnosis(case: &PeerCase<'_>) -> Option<Vec<Advice>> {
     let shown = case.shown();
     let kind = case.diagnosis.iter().find_map(|diagnosis| diagnosis.kind)?;
     Some(match kind {
-        DiagnosisKind::NotConfigured => warn_first(vec![case.remove_if_on_purpose(), case.configure()]),
+        DiagnosisKind::NotConfigured => warn_first(case.remove_or_configure().into()),
         DiagnosisKind::NotEnabled if case.removed => vec![case.restart_after_removal()],
         DiagnosisKind::NotEnabled => warn_first(case.repair_jetstream().into()),
         DiagnosisKind::Recovering => vec![instruct(format!("wait for {shown} to finish loading its data"))],
@@ -329,10 +323,6 @@ fn for_disabled(case: &PeerCase<'_>) -> Vec<Advice> {
     if case.removed {
         return vec![case.restart_after_removal()];
     }
-    let repair = if case.off_since_start {
-        [case.remove_if_on_purpose(), case.configure()]
-    } else {
-        case.repair_jetstream()
-    };
+    let repair = if case.off_since_start { case.remove_or_configure() } else { case.repair_jetstream() };
     warn_first(case.check_health().into_iter().chain(repair).collect())
 }
