@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
+use super::{Check, Context, Finding, ProbableCause, Subject, Verdict, clusters};
 use crate::base::code;
 use crate::base::name::Name;
 use crate::base::stamp::{human_duration, millis};
@@ -60,8 +60,7 @@ fn explain(mut result: Finding, group: &GroupView, total_outage: &TotalOutage) -
         ),
     ];
     let is_silent = |cluster: &&Name| {
-        let mut members =
-            group.peers.iter().filter(|peer| peer.member && peer.cluster == **cluster).peekable();
+        let mut members = clusters::members(group, cluster).peekable();
         members.peek().is_some() && members.all(|peer| peer.answer == Answer::None)
     };
     let silent: Vec<String> = group.clusters.iter().filter(is_silent).map(Name::to_string).collect();
