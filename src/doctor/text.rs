@@ -57,16 +57,8 @@ pub(crate) fn granted(report: &DoctorReport, style: Style) -> String {
 
 /// Formats `label` followed by `text`, which is wrapped with a hanging indent.
 fn block(label: &str, text: &str) -> String {
-    let mut block = String::new();
-    for (number, line) in wrapped(text, TEXT_WIDTH).iter().enumerate() {
-        let before = if number == 0 {
-            format!("{label:TOPIC_WIDTH$}")
-        } else {
-            " ".repeat(OUTCOME_WIDTH + TOPIC_WIDTH)
-        };
-        block.push_str(&format!("{before}{line}\n"));
-    }
-    block
+    let line_break = format!("\n{}", " ".repeat(OUTCOME_WIDTH + TOPIC_WIDTH));
+    format!("{label:TOPIC_WIDTH$}{}\n", wrapped(text, TEXT_WIDTH).join(&line_break))
 }
 
 fn tone(outcome: Outcome) -> Tone {
