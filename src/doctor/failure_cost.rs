@@ -130,7 +130,7 @@ impl FailureCost {
 /// A standalone server is in no meta group, so `ok-to-stop --any` leaves it out.
 fn describe_standalone(view: &ClusterView) -> Option<String> {
     let standalone = view.servers.iter().filter(|server| server.part == Part::Standalone);
-    let names = join_some(standalone.map(|server| printable(server.name.as_str()).into_owned()));
+    let names = join_some(standalone.map(|server| server.name.to_string()));
     (!names.is_empty()).then(|| {
         format!("JetStream is not clustered on {names}, so every stream there stops with its server")
     })

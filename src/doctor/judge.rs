@@ -96,7 +96,7 @@ pub(crate) fn leaf(server_id: &str, servers: &[ServerView]) -> Option<Item> {
     if own.cluster.is_empty() || own.cluster != own.name {
         return None;
     }
-    let name = printable(own.name.as_str());
+    let name = &own.name;
     Some(if servers.len() == 1 {
         let text = format!(
             "only the leaf node {name} responded, so its system account is not connected to the hub's"
@@ -115,10 +115,7 @@ pub(crate) fn leaf(server_id: &str, servers: &[ServerView]) -> Option<Item> {
 pub(crate) fn versions(servers: &[ServerView]) -> Option<Item> {
     let mut by_version: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for server in servers {
-        by_version
-            .entry(server.version.as_str())
-            .or_default()
-            .push(printable(server.name.as_str()).into_owned());
+        by_version.entry(server.version.as_str()).or_default().push(server.name.to_string());
     }
     let releases: BTreeSet<Option<(u32, u32)>> = by_version.keys().map(|version| release(version)).collect();
     let description = match by_version.iter().next() {
@@ -155,8 +152,7 @@ const UPGRADE: &str = "upgrade to nats-server 2.14.5 or later (on 2.12, to 2.12.
 /// that check on those servers.
 pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
     let can_hang = |server: &&ServerView| healthz_can_deadlock(server.version.as_str());
-    let names =
-        join_some(servers.iter().filter(can_hang).map(|server| printable(server.name.as_str()).into_owned()));
+    let names = join_some(servers.iter().filter(can_hang).map(|server| server.name.to_string()));
     let text = format!(
         "a full health check can hang JetStream on {names}, so metawatch skips it and cannot detect some \
          consumer faults"
@@ -196,7 +192,7 @@ pub(crate) fn redeclared_stream_loss(servers: &[ServerView]) -> Option<Item> {
 fn affected_peers(servers: &[ServerView], has_bug: fn(&str) -> bool) -> String {
     let affected =
         servers.iter().filter(|server| server.part == Part::Member && has_bug(server.version.as_str()));
-    join_some(affected.map(|server| printable(server.name.as_str()).into_owned()))
+    join_some(affected.map(|server| server.name.to_string()))
 }
 
 fn server_count_text(count: usize) -> String {
