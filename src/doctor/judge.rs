@@ -236,18 +236,14 @@ fn group(group: &GroupView, step: &Step) -> Item {
         event::peers_online(group, impact)
     };
     let healthy = check::of_group(&step.findings, &group.key).iter().all(|finding| finding.verdict.is_well());
-    match &group.authority {
-        Some(leader) => {
-            let text = format!("{}, leader {}: {online}", group.key, printable(leader.name.as_str()));
-            if healthy {
-                Item::new("group", Outcome::Ok, text)
-            } else {
-                Item::new("group", Outcome::Note, text).next("run metawatch check to see what is wrong")
-            }
-        }
-        None => Item::new("group", Outcome::Warning, format!("{}: {online}", group.key))
-            .next("run metawatch check to see what is wrong"),
-    }
+    let leader = group.authority.as_ref().map_or_default(|leader| format!(", leader {}", leader.name));
+    let text = format!("{}{leader}: {online}", group.key);
+    let outcome = match group.authority {
+        Some(_) if healthy => return Item::new("group", Outcome::Ok, text),
+        Some(_) => Outcome::Note,
+        None => Outcome::Warning,
+    };
+    Item::new("group", outcome, text).next("run metawatch check to see what is wrong")
 }
 
 /// A reading of a server's clock, with the times of the request and the response, in nanoseconds since 1970.
