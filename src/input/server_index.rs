@@ -10,15 +10,10 @@ pub(super) fn is_same_server(one: &str, other: &str) -> bool {
 
 /// A map whose keys match as in [`is_same_server`], which avoids comparing every pair of servers. A domain of `None`
 /// is unknown, and matches any domain.
+#[derive(Default)]
 pub(super) struct ServerIndex<'a, T = ()> {
     /// The key is a name or one of its shortened forms, whether it is the full name, and the domain.
     entries: BTreeMap<(&'a str, bool, Option<&'a str>), T>,
-}
-
-impl<T> Default for ServerIndex<'_, T> {
-    fn default() -> Self {
-        Self { entries: BTreeMap::new() }
-    }
 }
 
 impl<'a, T: Default> ServerIndex<'a, T> {
