@@ -2,6 +2,7 @@
 //! saved without an enclosing epoch). This runs in linear time.
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use super::{RecordedEpoch, RecordedEvent, VERSION, bounded};
@@ -50,18 +51,13 @@ pub(crate) enum InvalidItem {
 struct Kind<'a> {
     #[serde(borrow)]
     v: Option<&'a RawValue>,
-    #[serde(borrow)]
-    epoch: Option<&'a RawValue>,
+    epoch: Option<IgnoredAny>,
     #[serde(borrow)]
     answers: Option<&'a RawValue>,
-    #[serde(borrow)]
-    replies: Option<&'a RawValue>,
-    #[serde(borrow)]
-    server: Option<&'a RawValue>,
-    #[serde(borrow)]
-    statsz: Option<&'a RawValue>,
-    #[serde(borrow)]
-    server_id: Option<&'a RawValue>,
+    replies: Option<IgnoredAny>,
+    server: Option<IgnoredAny>,
+    statsz: Option<IgnoredAny>,
+    server_id: Option<IgnoredAny>,
 }
 
 /// The beginning of every line that the `nats` command logs: the time of day. A 0 stands for any digit.
