@@ -34,8 +34,8 @@ struct Summary<'a> {
     line: usize,
     headers: Vec<&'a str>,
     rows: Vec<Vec<&'a str>>,
-    /// The positions in `rows` of the servers that are marked as leader.
-    leaders: Vec<usize>,
+    /// The rows of the servers that are marked as leader.
+    leaders: Vec<Vec<&'a str>>,
     /// The servers of all rows.
     servers: ServerIndex<'a>,
     /// The number of meta group tables that follow this summary.
@@ -119,7 +119,7 @@ fn snapshot(line: usize, table: MetaTable, summary: Option<&mut Summary<'_>>) ->
     summary.tables += 1;
     snapshot.summary_line = Some(summary.line);
     // The CLI prints the meta group tables in the same order as the leaders appear in the summary.
-    let row = summary.leaders.get(summary.tables - 1).map(|position| &summary.rows[*position]);
+    let row = summary.leaders.get(summary.tables - 1);
     if let Some(row) =
         row.filter(|row| is_same_server(summary.get(row, "Server").trim_end_matches('*'), &leader))
     {
@@ -147,17 +147,13 @@ impl<'a> Summary<'a> {
 
     fn add(&mut self, row: Vec<&'a str>) {
         let server = self.get(&row, "Server");
-        self.leaders.extend(server.ends_with('*').then_some(self.rows.len()));
+        self.leaders.extend(server.ends_with('*').then(|| row.clone()));
         self.servers.insert(server.trim_end_matches('*'), Some(self.get(&row, "Domain")));
         self.rows.push(row);
     }
 
     fn get(&self, row: &[&'a str], header: &str) -> &'a str {
         cell(&self.headers, row, header).unwrap_or_default()
-    }
-
-    fn leaders(&self) -> impl Iterator<Item = &Vec<&'a str>> {
-        self.leaders.iter().map(|position| &self.rows[*position])
     }
 
     fn check_complete(&self) -> Result<(), Unusable> {
@@ -179,7 +175,7 @@ impl<'a> Summary<'a> {
     /// Returns a warning about servers whose domain has no meta leader. The CLI itself doesn't report such a
     /// domain as long as some other domain has a leader.
     fn leaderless_domains(&self) -> Option<String> {
-        let led: BTreeSet<&str> = self.leaders().map(|row| self.get(row, "Domain")).collect();
+        let led: BTreeSet<&str> = self.leaders.iter().map(|row| self.get(row, "Domain")).collect();
         let is_peer = |row: &&Vec<&'a str>| {
             let [server, cluster, domain, quorum] =
                 ["Server", "Cluster", "Domain", "Quorum Sz"].map(|header| self.get(row, header));
