@@ -8,12 +8,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 ///
 /// A message that says what to write instead.
 pub(crate) fn listen_address(text: &str) -> Result<SocketAddr, String> {
-    let port = |text: &str| text.parse::<u16>().ok();
-    let digits = text.trim_prefix(':');
-    if let Some(port) = port(digits) {
-        return Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-    }
-    if let Some(port) = text.strip_prefix("localhost:").and_then(port) {
+    let digits = text.strip_prefix("localhost:").unwrap_or(text.trim_prefix(':'));
+    if let Ok(port) = digits.parse::<u16>() {
         return Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     }
     text.parse().map_err(|_| {
