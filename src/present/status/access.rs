@@ -55,21 +55,14 @@ pub(crate) fn may_read_status(peer: IpAddr, listen: IpAddr, names: &[String]) ->
 /// still sends that name as `Host`, so we accept only IP addresses, `localhost` and the names given with
 /// `--listen-host`.
 pub(crate) fn is_our_host(host: &str, names: &[String]) -> bool {
-    let bare = match host.strip_prefix('[') {
-        Some(rest) => {
-            let Some((address, port)) = rest.split_once(']') else { return false };
-            return address.parse::<Ipv6Addr>().is_ok() && is_port(port);
-        }
-        None => match host.split_once(':') {
-            Some((name, port)) if is_digits(port) => name,
-            Some(_) => return false,
-            None => host,
-        },
-    };
+    if let Some(rest) = host.strip_prefix('[') {
+        let Some((address, port)) = rest.split_once(']') else { return false };
+        return address.parse::<Ipv6Addr>().is_ok() && is_port(port);
+    }
+    let (bare, port) = host.split_at(host.find(':').unwrap_or(host.len()));
     let bare = bare.trim_suffix('.');
-    bare.parse::<IpAddr>().is_ok()
-        || bare.eq_ignore_ascii_case("localhost")
-        || names.iter().any(|name| bare.eq_ignore_ascii_case(name))
+    let is_named = names.iter().any(|name| bare.eq_ignore_ascii_case(name));
+    is_port(port) && (is_named || bare.parse::<IpAddr>().is_ok() || bare.eq_ignore_ascii_case("localhost"))
 }
 
 fn is_port(text: &str) -> bool {
