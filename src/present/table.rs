@@ -248,11 +248,10 @@ fn epoch_summary(view: &ClusterView, report: &CheckReport, style: Style, short: 
     } else {
         format!("evaluated at {closed}")
     };
-    let mut text = format!("{}\n", style.paint(Tone::Faint, &line));
+    let mut lines = vec![style.paint(Tone::Faint, &line)];
     if !epoch.missing.is_empty() {
         let names: Vec<String> = epoch.missing.iter().map(|name| short.apply(&name.to_string())).collect();
-        text.push_str(&no_answer(&names, epoch.expected as u64, epoch.heard as u64));
-        text.push('\n');
+        lines.push(no_answer(&names, epoch.expected as u64, epoch.heard as u64));
     }
     let counts = [
         ("late", epoch.counts.late),
@@ -266,21 +265,12 @@ fn epoch_summary(view: &ClusterView, report: &CheckReport, style: Style, short: 
         .filter(|(_, count)| *count > 0)
         .map(|(word, count)| format!("{count} {word}"))
         .collect();
-    if !counts.is_empty() {
-        text.push_str(&format!("replies: {}\n", counts.join(", ")));
-    }
-    for (_, detail) in epoch.rejects.iter().take(LISTED_MAX) {
-        text.push_str(&format!("unreadable: {}\n", printable(detail)));
-    }
+    lines.extend((!counts.is_empty()).then(|| format!("replies: {}", counts.join(", "))));
+    let rejects = epoch.rejects.iter().take(LISTED_MAX);
+    lines.extend(rejects.map(|(_, detail)| format!("unreadable: {}", printable(detail))));
     let more = epoch.counts.rejected.saturating_sub(epoch.rejects.len() as u64);
-    if more > 0 {
-        text.push_str(&format!("unreadable: {more} more\n"));
-    }
-    for note in view.notes() {
-        text.push_str(&format!("note: {}\n", printable(&short.apply(note))));
-    }
-    for contradiction in view.inconsistent() {
-        text.push_str(&format!("inconsistent: {}\n", printable(contradiction)));
-    }
-    text
+    lines.extend((more > 0).then(|| format!("unreadable: {more} more")));
+    lines.extend(view.notes().map(|note| format!("note: {}", printable(&short.apply(note)))));
+    lines.extend(view.inconsistent().map(|it| format!("inconsistent: {}", printable(it))));
+    lines.join("\n") + "\n"
 }
