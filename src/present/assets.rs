@@ -115,22 +115,19 @@ impl AssetOverview {
                 Some(if more > 0 { format!("{names} and {} more", thousands(more)) } else { names })
             };
             // List degraded assets only if none is unavailable.
-            let degraded = || {
-                named(Availability::Degraded, streams.no_margin + consumers.no_margin)
-                    .map(|names| ("degraded", Some(names)))
-            };
+            let degraded = || named(Availability::Degraded, streams.no_margin + consumers.no_margin);
             let side = if one.local { "from here: " } else { "" };
             let hedge = if one.possible.is_some() { "possibly " } else { "" };
             let down = named(Availability::Unavailable, streams.unavailable + consumers.unavailable)
-                .map(|names| ("down", Some(format!("{side}{hedge}{names}"))));
-            let worst = down.or_else(degraded);
+                .map(|names| ("down", format!("{side}{hedge}{names}")));
+            let worst = down.or_else(|| Some(("degraded", degraded()?)));
             let worst = worst.filter(|_| streams.unavailable == 0 || except != Some(one.group.as_str()));
-            let affected = [("impact", one.summary.clone())].into_iter().chain(worst);
+            let affected = one.summary.iter().map(|summary| ("impact", summary.clone())).chain(worst);
             // Skip peers that have lost messages but aren't lagging. The META_109 check reports data loss
             // separately.
             let behind = one.catch_up.iter().filter(|it| !it.numbers.is_only_a_loss());
-            let behind = behind.map(|it| ("behind", Some(it.summary.clone())));
-            affected.chain(behind).filter_map(move |(label, text)| Some((label, &one.group, text?)))
+            let behind = behind.map(|it| ("behind", it.summary.clone()));
+            affected.chain(behind).map(move |(label, text)| (label, &one.group, text))
         });
         sentences.take(LINES_MAX)
     }
