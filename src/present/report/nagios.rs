@@ -50,12 +50,10 @@ fn sanitize(text: &str) -> String {
 }
 
 fn performance_data(report: &CheckReport) -> String {
-    let named = of_groups(&report.groups);
-    let fits = |named: &Vec<String>| report.groups.len() <= GROUPS_NAMED_MAX && size(named) <= LINE_PART_MAX;
-    let (mut data, named) = match named {
-        Some(named) if fits(&named) => (named, None),
-        named => (sums(report), named),
-    };
+    let mut named = of_groups(&report.groups);
+    let fitting =
+        named.take_if(|named| report.groups.len() <= GROUPS_NAMED_MAX && size(named) <= LINE_PART_MAX);
+    let mut data = fitting.unwrap_or_else(|| sums(report));
     if let Some(epoch) = &report.facts {
         data.push(format!("servers={};;;0;{}", epoch.heard, epoch.expected));
         data.push(format!("elapsed={:.3}s", epoch.closed.since(epoch.opened).as_secs_f64()));
