@@ -85,10 +85,10 @@ pub(crate) fn wrapped(text: &str, columns: usize) -> Vec<String> {
 /// Like [`wrapped`], but the first line is limited to `first` columns.
 fn wrapped_after(text: &str, first: usize, columns: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
-    let mut room = first;
     let mut used = 0;
     for word in words(text) {
         let wide = width(&without_codes(&word));
+        let room = if lines.len() > 1 { columns } else { first };
         match lines.last_mut() {
             Some(line) if used + 1 + wide <= room => {
                 line.push(' ');
@@ -96,7 +96,6 @@ fn wrapped_after(text: &str, first: usize, columns: usize) -> Vec<String> {
                 used += 1 + wide;
             }
             _ => {
-                room = if lines.is_empty() { first } else { columns };
                 lines.push(word);
                 used = wide;
             }
@@ -152,13 +151,9 @@ pub(crate) fn folded(report: &str, columns: usize) -> String {
 
 /// Returns the text without the escape codes of [`Style::paint`].
 fn without_codes(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
     let mut parts = text.split('\u{1b}');
-    shown.push_str(parts.next().unwrap_or_default());
-    for part in parts {
-        shown.push_str(part.split_once('m').map_or("", |(_, rest)| rest));
-    }
-    shown
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |shown, part| shown + part.split_once('m').map_or("", |(_, rest)| rest))
 }
 
 /// Formats a duration with at most two units, such as `3m05s`.
