@@ -96,10 +96,11 @@ const UNMERGED_UNITS: u32 = 2;
 const HISTORY_INTERVALS: u32 = 3;
 
 /// The role of a watcher among the others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Role {
     /// The watcher is listening to find out whether another is active.
+    #[default]
     Joining,
     /// The watcher follows the active one without polling, and takes over only if the standbys fail too.
     Reserve,
@@ -135,7 +136,7 @@ pub(crate) enum Notice {
 }
 
 /// The identity of this watcher.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WatcherIdentity {
     /// The ID of the watcher's process, which changes at every restart.
     pub(crate) instance: String,
@@ -158,7 +159,7 @@ impl WatcherIdentity {
 }
 
 /// One watcher's election state machine.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Election {
     me: WatcherIdentity,
     interval: Duration,
@@ -230,34 +231,13 @@ impl Election {
             me,
             interval,
             timing: Timing::new(interval),
-            role: Role::Joining,
-            sees_servers: false,
             fit: true,
-            seeing_since: None,
-            denied: false,
-            server: String::new(),
-            joined: None,
-            echoed: None,
-            takeover_due: None,
-            candidate_since: None,
             leaderless_since: Some(now),
             fresh: true,
-            role_before: Role::Joining,
-            next_message: None,
-            followed: None,
             watchers: 1,
             term,
-            claims: Claims::default(),
-            competing: CompetingWatchers::default(),
-            candidates: BTreeMap::new(),
-            others: OtherWatchers::default(),
-            standbys: Vec::new(),
             replication,
-            to_merge: Vec::new(),
-            resigned: false,
-            ticked: None,
-            notices: Vec::new(),
-            refused: 0,
+            ..Self::default()
         }
     }
 

@@ -23,7 +23,7 @@ const ALERTS_DISCONNECTED_MAX: Duration = Duration::from_secs(3);
 const SHARED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The role of one watcher among the others, and its messages to them.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Coordinator {
     pub(super) election: Election,
     /// The common prefix of the subjects for messages between watchers.
@@ -69,20 +69,8 @@ impl Coordinator {
             election: Election::new(me, interval, restored, now),
             subjects: format!("{prefix}.watcher."),
             heartbeats: format!("{prefix}.heartbeat"),
-            blind_epochs: 0,
-            stuck: false,
             alerts_disconnected_since: Some(now),
-            role: Role::Joining,
-            batches_in_flight: 0,
-            replicating_until: 0,
-            replicated_until: 0,
-            replicating_since: None,
-            retry_at: None,
-            warned_isolated: false,
-            warned_too_large: false,
-            warned_other_version: false,
-            unreplicated: 0,
-            other_versions: 0,
+            ..Self::default()
         }
     }
 

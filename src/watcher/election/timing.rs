@@ -38,7 +38,7 @@ pub(super) const ISOLATED_UNITS: u32 = 3;
 const STATE_BYTES_PER_UNIT: u64 = 8 << 20;
 
 /// One watcher's election timeouts, derived from its lease unit.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Timing {
     pub(super) unit: Duration,
 }
@@ -129,7 +129,7 @@ impl Timing {
 }
 
 /// A random number generator that is a plain value: the same seed gives the same numbers.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SeededRng(u64);
 
 impl SeededRng {
