@@ -133,7 +133,7 @@ pub(crate) struct ForwardRules {
 }
 
 /// An HTTP POST request to send to a receiver.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Post {
     /// The index of the receiver.
     pub(crate) receiver: usize,

@@ -75,6 +75,7 @@ impl From<Notification> for Batch {
 }
 
 /// Identifies a period in which a system sent no heartbeats.
+#[derive(Default)]
 pub(super) struct HeartbeatGap {
     pub(super) system: Option<String>,
     /// The system's display name; empty if unknown.

@@ -254,13 +254,8 @@ impl Receiver {
         }
         let post = match &mut self.backlog {
             ReceiverBacklog::States(posted) => {
-                posted.next(alerts, systems, self.runbook_url.as_ref(), now).map(|body| Post {
-                    receiver,
-                    key: None,
-                    body: body.into(),
-                    document: None,
-                    runbook_url: None,
-                })
+                let body = posted.next(alerts, systems, self.runbook_url.as_ref(), now);
+                body.map(|body| Post { receiver, body: body.into(), ..Post::default() })
             }
             ReceiverBacklog::Events(queue) => {
                 let mut next = queue.next(systems, now);

@@ -24,7 +24,7 @@ use crate::message::{Heartbeat, LIST_MAX};
 const REWORD_AFTER: Duration = Duration::from_secs(5);
 
 /// Decides what `MetawatchQuiet` says and when it is sent. Its methods return the notifications to send.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct SilenceDetector {
     /// The name of the forwarder's host; empty if unknown.
     pub(super) host: String,
@@ -36,12 +36,7 @@ pub(super) struct SilenceDetector {
 
 impl SilenceDetector {
     pub(super) fn new(now: Stamp) -> Self {
-        Self {
-            host: String::new(),
-            connection: ConnectionStatus::default(),
-            connection_changed_at: now,
-            watchers: 0,
-        }
+        Self { connection_changed_at: now, ..Self::default() }
     }
 
     pub(super) fn set_connection(

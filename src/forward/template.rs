@@ -12,6 +12,7 @@ use serde_json::json;
 use super::document::Document;
 use super::message::Message;
 use super::notification::{HeartbeatGap, Notification};
+use super::silence_cause::{ConnectionStatus, SilenceCause};
 use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::base::text::printable;
@@ -169,13 +170,8 @@ fn describe_error(error: &Error) -> String {
 /// escaping.
 fn samples() -> [(&'static str, Document); 6] {
     let now = Stamp::new(0, 0);
-    let quiet = Notification::of_quiet(
-        HeartbeatGap { system: None, name: String::new(), after_ms: 0, removed: Vec::new() },
-        super::silence_cause::SilenceCause::NoHeartbeats(super::ConnectionStatus::Up),
-        "",
-        now,
-        now,
-    );
+    let cause = SilenceCause::NoHeartbeats(ConnectionStatus::Up);
+    let quiet = Notification::of_quiet(HeartbeatGap::default(), cause, "", now, now);
     let event = |state: &str, severity: &str| {
         let (name, counts) = ("s\"1", json!({"unavailable": 1, "no_margin": 1}));
         let event = json!({
