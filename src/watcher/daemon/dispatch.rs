@@ -54,7 +54,6 @@ struct PublishPermission {
     denied_at: Option<Stamp>,
     /// Publishing was denied and has not succeeded since, so events are tried one at a time.
     is_probing: bool,
-    logged: bool,
 }
 
 impl PublishPermission {
@@ -293,8 +292,7 @@ impl OutboxSender {
             return;
         };
         permission.denied_at = Some(now);
-        permission.is_probing = true;
-        if !std::mem::replace(&mut permission.logged, true) {
+        if !std::mem::replace(&mut permission.is_probing, true) {
             let hint = format!(
                 "add \"{}.>\" to the user's permissions {{ publish: {{ allow: [ … ] }} }}, or choose another \
                  --prefix",
