@@ -128,9 +128,7 @@ impl OutboxSender {
     /// Records that a server has announced its shutdown, so that the next events are published twice for its
     /// reconnecting clients.
     pub(crate) fn server_stopped(&mut self, at: Stamp) {
-        if !self.stopped.is_some_and(|before| before.has_reached(at)) {
-            self.stopped = Some(at);
-        }
+        self.stopped = self.stopped.max(Some(at));
     }
 
     /// Whether no request to confirm a delivery, and no JetStream publish, is still waiting for its reply.

@@ -132,7 +132,7 @@ impl Election {
             return;
         }
         if self.leader(now).is_some_and(|leader| leader.message.instance == message.instance) {
-            self.watchers = self.watchers.saturating_mul(3).checked_div(4).unwrap_or(1).max(message.watchers);
+            self.watchers = (self.watchers.saturating_mul(3) / 4).max(message.watchers);
             self.standbys.clone_from(&message.standbys);
             self.restart_takeover_timer(now);
             self.replication.confirm(message.version.as_ref(), now);
@@ -195,8 +195,6 @@ impl Election {
             }
             self.joined = Some(now);
         }
-        if self.echoed.is_none_or(|before| sent.has_reached(before)) {
-            self.echoed = Some(sent);
-        }
+        self.echoed = self.echoed.max(Some(sent));
     }
 }
