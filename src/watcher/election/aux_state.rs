@@ -7,7 +7,7 @@
 //! their contents follow when it is sent again. A watcher that is missing an auxiliary state requests a
 //! resend. A handover to a new active watcher includes all contents, because that watcher may have none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -68,7 +68,7 @@ pub(crate) struct AuxStates {
     received: BTreeMap<AuxState, String>,
     unread: BTreeMap<AuxState, Arc<RawValue>>,
     unsaved: BTreeMap<AuxState, Arc<RawValue>>,
-    unsent: BTreeMap<AuxState, Arc<RawValue>>,
+    unsent: BTreeSet<AuxState>,
     /// Whether we are missing any of the active watcher's auxiliary states. Unknown (`None`) until its
     /// digests arrive, because our auxiliary files may be older than our state file.
     missing: Option<bool>,
@@ -88,7 +88,7 @@ impl AuxStates {
             return false;
         }
         self.unsaved.insert(aux_state, content.clone());
-        self.unsent.insert(aux_state, content.clone());
+        self.unsent.insert(aux_state);
         self.held.insert(aux_state, (digest, content));
         true
     }
@@ -153,16 +153,15 @@ impl AuxStates {
     /// one.
     pub(super) fn request_resend(&mut self) {
         if self.unsent.is_empty() {
-            self.unsent =
-                self.held.iter().map(|(aux_state, (_, content))| (*aux_state, content.clone())).collect();
+            self.unsent.extend(self.held.keys());
         }
     }
 
     /// Returns the digests of all auxiliary states, to send to the other watchers. If `with_contents` is set,
     /// also includes the contents that haven't been sent yet, and marks them as sent.
     pub(super) fn offers(&mut self, with_contents: bool) -> Offers {
-        let offers = self.held.iter().map(|(aux_state, (digest, _))| {
-            let content = if with_contents { self.unsent.remove(aux_state) } else { None };
+        let offers = self.held.iter().map(|(aux_state, (digest, content))| {
+            let content = (with_contents && self.unsent.remove(aux_state)).then(|| content.clone());
             (aux_state.name().to_owned(), Offer { digest: digest.clone(), content })
         });
         Offers { aux_states: offers.collect() }
