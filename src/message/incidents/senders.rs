@@ -237,29 +237,24 @@ impl System {
         if self.senders.len() >= SENDERS_MAX {
             let oldest = self.senders.iter().min_by_key(|(_, sender)| sender.last);
             if let Some(oldest) = oldest.map(|(instance, _)| instance.clone()) {
-                self.remove(&oldest);
+                self.forget(&oldest);
             }
         }
     }
 
-    /// Removes a watcher, and the other watchers' references to it.
-    fn remove(&mut self, instance: &str) {
+    /// Removes a watcher, and the other watchers' references to it. Returns whether this system still has other
+    /// watchers.
+    pub(super) fn forget(&mut self, instance: &str) -> bool {
         self.senders.remove(instance);
         for sender in self.senders.values_mut() {
             sender.interleavings.remove(instance);
             sender.competitors.remove(instance);
         }
+        !self.senders.is_empty()
     }
 
     pub(super) fn has_sender(&self, instance: &str) -> bool {
         self.senders.contains_key(instance)
-    }
-
-    /// Forgets a watcher that now belongs to another system. Returns whether this system still has other
-    /// watchers.
-    pub(super) fn forget(&mut self, instance: &str) -> bool {
-        self.remove(instance);
-        !self.senders.is_empty()
     }
 
     /// Whether the watcher `instance` has taken over from `other`, and so may resolve an incident that
