@@ -329,13 +329,11 @@ impl Incidents {
                 known.ended_as_part = event.state == State::Resolved;
             }
         }
-        let incident = ActiveAlert::reported_by(event);
-        let (system, by) = (system.clone(), by.clone());
         self.store(KnownIncident {
-            incident,
+            incident: ActiveAlert::reported_by(event),
             heard: event.seq,
-            system,
-            by,
+            system: system.clone(),
+            by: by.clone(),
             order,
             ended_as_part: false,
             reopened_at: None,

@@ -35,9 +35,8 @@ impl Incidents {
     /// Merges two tracked systems if heartbeats without a system ID stopped just as heartbeats with an ID
     /// started, or the other way round. A watcher without saved state has no ID until it sees a meta group.
     pub(super) fn follow_unnamed(&mut self, now: Duration) {
-        let overdue: Vec<_> = self.systems.iter().filter(|(_, system)| now >= system.quiet_at()).collect();
         let mut same = None;
-        for (old, system) in overdue {
+        for (old, system) in self.systems.iter().filter(|(_, system)| now >= system.quiet_at()) {
             let began = self.systems.iter().filter(|(_, other)| other.began > system.last && !other.quiet);
             let mut began = began.filter(|(new, _)| new.is_none() != old.is_none());
             if let (Some((new, _)), None) = (began.next(), began.next()) {

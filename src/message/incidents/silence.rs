@@ -83,12 +83,12 @@ impl Incidents {
             self.initial_silence_reported = true;
             return vec![Quiet { system: None, since: None, duration: now }];
         }
-        while self.follow_renaming(|system| !system.quiet && now >= system.quiet_at()).is_some() {}
+        let is_overdue = |system: &System| !system.quiet && now >= system.quiet_at();
+        while self.follow_renaming(is_overdue).is_some() {}
         self.follow_unnamed(now);
-        let overdue = |system: &&mut System| !system.quiet && now >= system.quiet_at();
         let mut quiet = Vec::new();
         for (id, system) in &mut self.systems {
-            if overdue(&system) {
+            if is_overdue(system) {
                 system.quiet = true;
                 let (since, duration) = (Some(system.last), now.saturating_sub(system.last));
                 quiet.push(Quiet { system: id.clone(), since, duration });
