@@ -291,7 +291,7 @@ impl WebhookQueue {
             queue.update_wait_after_delivery(now);
         }
         let first = self.queues.get_mut(&name).and_then(|queue| queue.waiting.front_mut());
-        let Some(first) = first.filter(|first| is_repeated(first)) else { return drop(self.pop(&name)) };
+        let Some(first) = first.filter(|first| is_repeated(first)) else { return self.pop(&name) };
         self.bytes -= first.document.json.len();
         (first.id, first.document) = first.document.with_unique_id(&first.id, now);
         first.has_own_key = true;
@@ -310,18 +310,16 @@ impl WebhookQueue {
     }
 
     /// Removes the front event of an incident's queue.
-    fn pop(&mut self, name: &str) -> Option<Delivery> {
+    fn pop(&mut self, name: &str) {
         self.number += 1;
-        let queue = self.queues.get_mut(name)?;
-        let first = queue.waiting.pop_front();
-        self.bytes -= first.as_ref().map_or(0, |delivery| delivery.document.json.len());
+        let Some(queue) = self.queues.get_mut(name) else { return };
+        self.bytes -= queue.waiting.pop_front().map_or(0, |delivery| delivery.document.json.len());
         (queue.rejections, queue.delayed_until, queue.is_replaced) = (0, None, false);
         // Move this incident to the back of the round robin.
         queue.order = self.number;
         if queue.waiting.is_empty() {
             self.queues.remove(name);
         }
-        first
     }
 
     /// Records that the receiver was unavailable. The in-flight event is retried after the receiver's
