@@ -17,6 +17,7 @@ use crate::base::rejection::Rejection;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::message::incidents::{Incidents, Learned, Quiet};
 use crate::message::{Heartbeat, LIST_MAX};
+use crate::present::report::lines;
 
 /// How long a new cause must last before the summary of an open `MetawatchQuiet` alert changes. After we
 /// reconnect, the watchers may need this long to elect an active watcher, and shouldn't be reported as
@@ -135,11 +136,8 @@ impl SilenceDetector {
         let is_due = |at: Option<Stamp>| at.is_some_and(|at| now.has_reached(at));
         let due = systems.list(|system| {
             let silence = system.silence.filter(|_| is_due(self.resend_at(system, systems.started, now)))?;
-            Some((
-                silence,
-                is_due(self.reword_at(system, systems.started, now))
-                    .then(|| self.silence_cause(system.blindness, now).0),
-            ))
+            let is_reworded = is_due(self.reword_at(system, systems.started, now));
+            Some((silence, is_reworded.then(|| self.silence_cause(system.blindness, now).0)))
         });
         let mut alerts = Vec::new();
         for (id, (silence, new_cause)) in due {
@@ -165,11 +163,7 @@ impl SilenceDetector {
             let last = since.map_or(systems.started, |since| systems.started.plus(since));
             let (cause, _) = self.silence_cause(systems.get(&system).and_then(|it| it.blindness), now);
             let line = if cause == SilenceCause::NoHeartbeats(ConnectionStatus::Up) {
-                let text = crate::present::report::lines::quiet(
-                    system.as_deref(),
-                    since.map(|_| last),
-                    now.since(last),
-                );
+                let text = lines::quiet(system.as_deref(), since.map(|_| last), now.since(last));
                 Line::error(text).hint(
                     "check that a watcher is running. Open alerts stay open until one is back or \
                      --keep expires",
