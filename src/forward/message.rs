@@ -354,10 +354,8 @@ fn labelled(texts: &[(&str, &String)]) -> Vec<String> {
 
 pub(super) fn advice_text(advice: &Advice) -> String {
     let action = printable(&advice.action);
-    advice
-        .command
-        .as_ref()
-        .map_or_else(|| action.to_string(), |command| format!("{action}: {}", printable(command)))
+    let Some(command) = &advice.command else { return action.into_owned() };
+    format!("{action}: {}", printable(command))
 }
 
 /// Describes the unavailable assets and the degraded assets of an impact, as in

@@ -33,10 +33,9 @@ pub(super) fn take_resolutions(
     let mut orphans = std::mem::take(&mut systems.entry(&heartbeat.system).orphans);
     for (_, former) in systems.iter_mut().filter(|(id, it)| it.orphans.had_outage && ids.contains(id)) {
         orphans.record_outage(None);
-        std::mem::take(&mut former.orphans)
-            .resolutions
-            .into_iter()
-            .for_each(|resolution| orphans.record_resolution(resolution));
+        for resolution in std::mem::take(&mut former.orphans).resolutions {
+            orphans.record_resolution(resolution);
+        }
     }
     // Count an unreachable site as an outage, because its forwarders may open pages that we never learn
     // of.
@@ -64,10 +63,9 @@ pub(super) fn take_resolutions(
     let mut due: Vec<Notification> = orphans.resolutions.extract_if(.., is_over).collect();
     for id in ids {
         due.extend(healthy.iter().map(|group| Notification::of_quorum_resolution(id.clone(), group, now)));
-        due.extend(
-            resolves_silence
-                .then(|| Notification::of_heartbeats_resumed(systems.heartbeat_gap(id, now), now)),
-        );
+        if resolves_silence {
+            due.push(Notification::of_heartbeats_resumed(systems.heartbeat_gap(id, now), now));
+        }
     }
     orphans.swept.extend(healthy);
     systems.entry(&heartbeat.system).orphans = orphans;

@@ -77,10 +77,9 @@ pub(super) fn record_health_checks(
     now: Stamp,
 ) {
     for (run, answer) in &answers.by_server {
-        let failure = answer.check.as_ref().err();
-        lines.extend(
-            failure.map(|why| Line::debug(format!("cannot check the health of server {run}: {why}"))),
-        );
+        if let Err(why) = &answer.check {
+            lines.push(Line::debug(format!("cannot check the health of server {run}: {why}")));
+        }
     }
     keeper.health_checked(answers, now);
 }
