@@ -227,7 +227,7 @@ impl Election {
         let replication = Replication::restored(restored, &me.instance);
         let term = replication.version().map_or(0, |version| version.term);
         Self {
-            rng: SeededRng::new(me.seed),
+            rng: SeededRng(me.seed),
             me,
             interval,
             timing: Timing::new(interval),

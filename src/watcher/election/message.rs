@@ -1,6 +1,8 @@
 //! The messages that watchers exchange, and their validation. A *state* is a copy of the replicated state:
 //! the open alerts and undelivered events.
 
+use std::cmp::Reverse;
+
 use serde::{Deserialize, Serialize};
 
 use super::chunk::Chunk;
@@ -126,16 +128,14 @@ impl PeerMessage {
 
     /// Ranks two active watchers: the greater one stays active. The higher term wins, as in Raft. In the same
     /// term, the one that has run longer wins.
-    pub(super) fn active_rank(&self) -> (u64, std::cmp::Reverse<(i64, &str)>) {
-        (self.term, std::cmp::Reverse((self.started_ns, &self.instance)))
+    pub(super) fn active_rank(&self) -> (u64, Reverse<(i64, &str)>) {
+        (self.term, Reverse((self.started_ns, &self.instance)))
     }
 
     /// Ranks candidates: the greatest one becomes active. Seeing the servers counts first, then the newest
     /// replicated state, then the longest uptime.
-    pub(super) fn candidate_rank(&self) -> CandidateRank<'_> {
+    pub(super) fn candidate_rank(&self) -> (bool, (u64, u64), Reverse<(i64, &str)>) {
         let known = self.version.as_ref().map_or((0, 0), |version| (version.term, version.revision));
-        (self.sees_servers, known, std::cmp::Reverse((self.started_ns, &self.instance)))
+        (self.sees_servers, known, Reverse((self.started_ns, &self.instance)))
     }
 }
-
-pub(super) type CandidateRank<'a> = (bool, (u64, u64), std::cmp::Reverse<(i64, &'a str)>);

@@ -130,13 +130,9 @@ impl Timing {
 
 /// A random number generator that is a plain value: the same seed gives the same numbers.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct SeededRng(u64);
+pub(super) struct SeededRng(pub(super) u64);
 
 impl SeededRng {
-    pub(super) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
     /// Returns the next number (splitmix64).
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
