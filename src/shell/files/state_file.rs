@@ -219,7 +219,7 @@ impl StateFile {
 
     /// Opens `FILE.name`, if that is possible.
     pub(crate) fn open_companion<T: Persistent>(&self, name: &str) -> Option<(Self, Option<T>)> {
-        let path = companion_of(&self.path, name);
+        let path = self.path.with_added_extension(name);
         if self.lock.is_some() {
             Self::open(&StateLocation::IfPossible(path)).ok()?
         } else if self.is_unread {
@@ -313,7 +313,7 @@ fn claim<T: Persistent>(path: &Path) -> Result<(File, Option<T>), ClaimError> {
     if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
         fs::create_dir_all(dir).map_err(failed)?;
     }
-    let lock = open_regular(&companion_of(path, "lock"), &mut options()).map_err(failed)?;
+    let lock = open_regular(&path.with_added_extension("lock"), &mut options()).map_err(failed)?;
     match try_lock(&lock) {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
@@ -386,7 +386,7 @@ pub(crate) enum Usable {
 /// Checks whether a watcher could use this file, without keeping a lock or leaving any change behind.
 pub(crate) fn usable(path: &Path) -> Result<Usable, Failure> {
     check_kind(path)?;
-    if let Ok(lock) = open_regular(&companion_of(path, "lock"), OpenOptions::new().read(true))
+    if let Ok(lock) = open_regular(&path.with_added_extension("lock"), OpenOptions::new().read(true))
         && let Err(TryLockError::WouldBlock) = lock.try_lock_shared()
     {
         return Ok(Usable::Held);
@@ -454,14 +454,6 @@ fn options() -> OpenOptions {
     options
 }
 
-/// Returns the path `FILE.what`, such as the lock file next to the state file.
-fn companion_of(path: &Path, what: &str) -> PathBuf {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".");
-    name.push(what);
-    path.with_file_name(name)
-}
-
 fn encode<T: Persistent>(state: &T) -> serde_json::Result<Vec<u8>> {
     let body = serde_json::to_vec(state)?;
     let mut bytes = serde_json::to_vec(&Header {
@@ -517,7 +509,7 @@ fn decode<T: Persistent>(bytes: &[u8]) -> Result<T, Unreadable> {
 /// Renames the file to the first unused `FILE.set-aside-N`.
 fn set_aside(path: &Path) -> io::Result<PathBuf> {
     for number in 1..=100 {
-        let aside = companion_of(path, &format!("set-aside-{number}"));
+        let aside = path.with_added_extension(format!("set-aside-{number}"));
         if !aside.exists() {
             fs::rename(path, &aside)?;
             return Ok(aside);

@@ -45,9 +45,7 @@ impl Destination {
             )));
         }
         if self.file.metadata()?.len() + bytes > half {
-            let mut older = self.path.clone().into_os_string();
-            older.push(".1");
-            match std::fs::rename(&self.path, older) {
+            match std::fs::rename(&self.path, self.path.with_added_extension("1")) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 Ok(()) | Err(_) => self.file = append_to(&self.path)?,
             }

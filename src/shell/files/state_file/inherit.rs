@@ -10,7 +10,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Persistent, StateLocation, companion_of, file_stem, options, read, try_lock, urls};
+use super::{Persistent, StateLocation, file_stem, options, read, try_lock, urls};
 use crate::base::failure::reason;
 use crate::forward::SavedForward;
 use crate::publish::replicated_state::ReplicatedState;
@@ -114,11 +114,13 @@ fn has_stem(path: &Path, stem: &str) -> bool {
 }
 
 fn lock(path: &Path) -> Option<File> {
-    open_regular(&companion_of(path, "lock"), &mut options()).ok().filter(|lock| try_lock(lock).is_ok())
+    open_regular(&path.with_added_extension("lock"), &mut options())
+        .ok()
+        .filter(|lock| try_lock(lock).is_ok())
 }
 
 fn given_servers(path: &Path) -> Option<Vec<String>> {
-    let file = open_regular(&companion_of(path, "servers"), File::options().read(true)).ok()?;
+    let file = open_regular(&path.with_added_extension("servers"), File::options().read(true)).ok()?;
     serde_json::from_reader(BufReader::new(file)).ok().map(|saved: SavedServers| saved.given)
 }
 
@@ -128,10 +130,10 @@ fn move_files(from: &Path, to: &Path, given: Vec<String>) -> io::Result<()> {
     // Save the new server list now instead of after connecting. With a mistyped address we would never
     // connect, and without a saved list the next start couldn't find this state file.
     let servers = serde_json::to_vec(&SavedServers { given, advertised: Vec::new() })?;
-    replace(&companion_of(to, "servers"), &servers, 0o600)?.sync_all()?;
+    replace(&to.with_added_extension("servers"), &servers, 0o600)?.sync_all()?;
     for name in AuxState::ALL.map(AuxState::name) {
-        if companion_of(from, name).exists() {
-            fs::rename(companion_of(from, name), companion_of(to, name))?;
+        if from.with_added_extension(name).exists() {
+            fs::rename(from.with_added_extension(name), to.with_added_extension(name))?;
         }
     }
     fs::rename(from, to)

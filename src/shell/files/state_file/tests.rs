@@ -50,7 +50,7 @@ fn state_that_the_disk_could_not_read_is_kept_when_it_recovers() {
         let path = state.path.clone();
         assert_eq!(save(state), Ok(()));
         assert_eq!(save(StateFile { path: path.clone(), lock: None, is_unread }), Ok(()));
-        let kept = read::<ReplicatedState>(&companion_of(&path, "set-aside-1")).unwrap();
+        let kept = read::<ReplicatedState>(&path.with_added_extension("set-aside-1")).unwrap();
         assert_eq!(kept, is_unread.then(saved_state));
         assert_eq!(open(&location(&dir)).1, Some(saved_state()));
     }
@@ -72,7 +72,7 @@ fn open_retries_while_briefly_locked() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(&location(&dir)));
     let StateLocation::In(path) = location(&dir) else { unreachable!() };
-    let look = File::open(companion_of(&path, "lock")).unwrap();
+    let look = File::open(path.with_added_extension("lock")).unwrap();
     look.try_lock_shared().unwrap();
     let looking = thread::spawn(move || {
         thread::sleep(Duration::from_millis(10));
@@ -218,7 +218,7 @@ fn path_of(location: &StateLocation) -> &Path {
 fn write_previous_run(location: &StateLocation, state: &impl Persistent) {
     let servers = serde_json::json!({"given": urls(&with_servers("a,b")), "advertised": []});
     fs::write(path_of(location), encode(state).unwrap()).unwrap();
-    fs::write(companion_of(path_of(location), "servers"), servers.to_string()).unwrap();
+    fs::write(path_of(location).with_added_extension("servers"), servers.to_string()).unwrap();
 }
 
 /// For a watcher to adopt an old state file, the system name, prefix and connection name must match, and the
