@@ -284,9 +284,7 @@ fn line(job: &Job) -> serde_json::Result<Vec<u8>> {
 /// Parses each message's payload as JSON. Payloads that fail to parse are appended to `unreadable` as text
 /// instead.
 fn messages<'a>(all: &'a [Message], unreadable: &mut Vec<String>) -> Vec<(&'a Message, Box<RawValue>)> {
-    let read =
-        |message: &'a Message| Some((message, values(std::slice::from_ref(&message.2), unreadable).pop()?));
-    all.iter().filter_map(read).collect()
+    all.iter().filter_map(|message| Some((message, value(&message.2, unreadable)?))).collect()
 }
 
 fn recorded<'a>(((at, subject, _), payload): &'a (&Message, Box<RawValue>)) -> RecordedEvent<'a> {
@@ -295,25 +293,19 @@ fn recorded<'a>(((at, subject, _), payload): &'a (&Message, Box<RawValue>)) -> R
 
 /// Returns the payloads that are JSON. The others are added to `unreadable` as text.
 fn values(payloads: &[Vec<u8>], unreadable: &mut Vec<String>) -> Vec<Box<RawValue>> {
-    let mut values = Vec::with_capacity(payloads.len());
-    for payload in payloads {
-        match value(payload) {
-            Some(value) => values.push(value),
-            None => unreadable.push(excerpt(payload)),
-        }
+    payloads.iter().filter_map(|payload| value(payload, unreadable)).collect()
+}
+
+/// Returns a payload as JSON on one line, or adds its beginning to `unreadable`. Replacing line breaks is
+/// safe, because JSON has them only between tokens.
+fn value(payload: &[u8], unreadable: &mut Vec<String>) -> Option<Box<RawValue>> {
+    let text = std::str::from_utf8(payload).ok();
+    let value = text.and_then(|text| RawValue::from_string(text.replace(['\n', '\r'], " ")).ok());
+    if value.is_none() {
+        let excerpt = &payload[..payload.len().min(UNREADABLE_BYTES_MAX)];
+        unreadable.push(String::from_utf8_lossy(excerpt).into_owned());
     }
-    values
-}
-
-/// Returns a payload as JSON on one line. Replacing line breaks is safe, because JSON has them only between
-/// tokens.
-fn value(payload: &[u8]) -> Option<Box<RawValue>> {
-    let text = std::str::from_utf8(payload).ok()?;
-    RawValue::from_string(text.replace(['\n', '\r'], " ")).ok()
-}
-
-fn excerpt(payload: &[u8]) -> String {
-    String::from_utf8_lossy(&payload[..payload.len().min(UNREADABLE_BYTES_MAX)]).into_owned()
+    value
 }
 
 #[cfg(test)]
