@@ -7,11 +7,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::Instrument;
 
-use crate::base::stamp::Stamp;
 use crate::observe::epoch::Plan;
 use crate::shell::clock::Clock;
 use crate::shell::files::record::Recorder;
-use crate::shell::nats::collect::{Access, Collector, WakeReason};
+use crate::shell::nats::collect::{Access, WakeReason};
 use crate::shell::nats::connect::LinkEvent;
 use crate::shell::nats::poller::{PollResult, Poller};
 use crate::watcher::daemon::{EpochEnd, LossKind};
@@ -91,7 +90,7 @@ impl EpochTask {
                     lost.extend(recorded.map(|left_out| (LossKind::Recorded, left_out)));
                     EpochReport::Ended { end: Box::new(end), news, lost }
                 }
-                woken = idle(&mut self.poller.collector, until, !urgent) => match woken {
+                woken = self.poller.collector.listen(until, !urgent) => match woken {
                     WakeReason::Time => continue,
                     WakeReason::Event => {
                         urgent = true;
@@ -105,10 +104,4 @@ impl EpochTask {
             }
         }
     }
-}
-
-/// Waits until `until` or a reconnect. With `or_urgent`, a server event such as a shutdown also ends the
-/// wait.
-async fn idle(collector: &mut Collector, until: Stamp, or_urgent: bool) -> WakeReason {
-    if or_urgent { collector.idle_until(until).await } else { collector.listen_until(until).await }
 }

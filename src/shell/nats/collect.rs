@@ -182,7 +182,9 @@ impl<P: Transport> Collector<P> {
         self.listen(at, false).await
     }
 
-    async fn listen(&mut self, at: Stamp, or_urgent: bool) -> WakeReason {
+    /// Waits until `at` or a reconnect. With `or_urgent`, a server event such as a shutdown also ends the
+    /// wait.
+    pub(crate) async fn listen(&mut self, at: Stamp, or_urgent: bool) -> WakeReason {
         if self.urgent && or_urgent {
             return WakeReason::Event;
         }
