@@ -312,14 +312,9 @@ impl Probe {
         let reply = format!("{}.{}", self.inbox, self.number);
         let sent_at = Some(self.clock.now());
         self.responses.insert(self.number, Responses { sent_at, ..Responses::default() });
-        let (client, subject, payload) =
-            (&self.connection.client, subject.to_owned(), payload.to_owned().into());
-        let sent = if headers.is_empty() {
-            client.publish_with_reply(subject, reply, payload).await
-        } else {
-            let headers = header_map(headers.iter().map(|(name, value)| (*name, value.as_str())));
-            client.publish_with_reply_and_headers(subject, reply, headers, payload).await
-        };
+        let (subject, payload) = (subject.to_owned(), payload.to_owned().into());
+        let headers = header_map(headers.iter().map(|(name, value)| (*name, value.as_str())));
+        let sent = self.client().publish_with_reply_and_headers(subject, reply, headers, payload).await;
         if let Err(error) = sent {
             tracing::debug!(%error, "a request could not be sent");
         }

@@ -3,13 +3,14 @@
 use std::future::ready;
 use std::io::Read;
 
-use async_nats::{Client, HeaderMap, Message};
+use async_nats::{Client, Message};
 use flate2::read::GzDecoder;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use serde::de::DeserializeOwned;
 
 use super::collect::PING_JSZ;
+use super::publish::header_map;
 use crate::base::name::Name;
 use crate::observe::asset_snapshot::ApiReply;
 
@@ -59,13 +60,8 @@ async fn send_with_inbox(
 ) -> Result<Replies, String> {
     let replies = client.subscribe(inbox.clone()).await.map_err(|error| error.to_string())?;
     let (subject, payload) = (subject.to_owned(), payload.to_owned().into());
-    let sent = if gzip {
-        let mut headers = HeaderMap::new();
-        headers.insert("Accept-Encoding", "gzip");
-        client.publish_with_reply_and_headers(subject, inbox, headers, payload).await
-    } else {
-        client.publish_with_reply(subject, inbox, payload).await
-    };
+    let headers = header_map(gzip.then_some(("Accept-Encoding", "gzip")));
+    let sent = client.publish_with_reply_and_headers(subject, inbox, headers, payload).await;
     sent.map_err(|error| error.to_string())?;
     Ok(replies.take_while(|message| ready(message.status.is_none())).boxed())
 }

@@ -218,14 +218,11 @@ pub(super) async fn deliver(policy: ReplyPolicy, clock: Clock, mut responses: mp
     while let Some((pending, response)) = responses.recv().await {
         pending.endpoint.count(&response, clock.now().since(pending.received_at));
         let span = pending.span;
-        let sent = match response {
-            Ok(body) => client.publish(pending.reply, body).await,
-            Err(error) => {
-                let (headers, body) = error.to_message();
-                client.publish_with_headers(pending.reply, headers, body).await
-            }
+        let (headers, body) = match response {
+            Ok(body) => (HeaderMap::new(), body),
+            Err(error) => error.to_message(),
         };
-        if let Err(error) = sent {
+        if let Err(error) = client.publish_with_headers(pending.reply, headers, body).await {
             tracing::debug!(parent: &span, %error, "cannot respond to a service request");
             policy.count_failed();
         }
