@@ -103,10 +103,7 @@ impl MessageBuffer {
     /// Drops messages older than [`AGE_MAX`]. If this watcher hasn't polled for that long, another watcher
     /// was active and has received them.
     fn forget_before(&mut self, now: Stamp) {
-        let is_old = |oldest: &BufferedMessage| now.since(oldest.at) > AGE_MAX;
-        while self.messages.front().is_some_and(is_old)
-            && let Some(oldest) = self.messages.pop_front()
-        {
+        while let Some(oldest) = self.messages.pop_front_if(|oldest| now.since(oldest.at) > AGE_MAX) {
             self.bytes = self.bytes.saturating_sub(oldest.payload.len());
             self.replies = self.replies.saturating_sub(usize::from(oldest.kind == MessageKind::Reply));
             self.elections = self.elections.saturating_sub(usize::from(oldest.kind == MessageKind::Election));
