@@ -132,14 +132,7 @@ pub(crate) async fn listen(
     let (alerts_on, heartbeats_on) = (format!("{prefix}.alert.>"), format!("{prefix}.heartbeat"));
     let mut alerts = subscribe(&client, &alerts_on).await?;
     let mut heartbeats = subscribe(&client, &heartbeats_on).await?;
-    let mut listener = Listener {
-        options,
-        started: clock.now(),
-        incidents: Incidents::default(),
-        heartbeats_denied: false,
-        alerts_reported: 0,
-        reported_first: false,
-    };
+    let mut listener = Listener { options, started: clock.now(), ..Listener::default() };
     emit(ListenEvent::Begun { subject: &alerts_on, server: &client.server_info().server_name });
     let over = options.within.map(|within| clock.instant(clock.now().plus(within)));
     while !listener.is_enough() {
@@ -188,6 +181,7 @@ async fn fetch(link: &mut Option<FailoverHandle>, prefix: &str) -> Vec<IncidentR
     reply.map(|excerpt| excerpt.incidents).unwrap_or_default()
 }
 
+#[derive(Default)]
 struct Listener {
     options: ListenOptions,
     started: Stamp,

@@ -28,6 +28,7 @@ struct Reply {
     planned_grace_ms: Option<u64>,
 }
 
+#[derive(Default)]
 pub(super) struct WatcherAlerts {
     /// The connection for querying a watcher. `None` once permission has been denied, because the server
     /// would log a violation for every retry.
@@ -53,10 +54,7 @@ impl WatcherAlerts {
             subject,
             requested_at: now,
             responded_at: now,
-            in_flight: JoinSet::new(),
-            known: Reply::default(),
-            names: GroupNames::default(),
-            has_timed_out: false,
+            ..Self::default()
         };
         alerts.handle_response(response, now);
         alerts
