@@ -5,7 +5,7 @@
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use crossterm::event::{Event, KeyCode, KeyEventKind, KeyModifiers, read};
@@ -60,14 +60,16 @@ impl Terminal {
             let hint = "view --watch needs a terminal; pipe it (| cat) for plain lines";
             Failure::new(FailureKind::Io, format!("cannot draw on the terminal: {error}"), hint)
         };
-        let screen = Screen::enter(style).map_err(failed)?;
+        let mut screen = Screen::enter(style).map_err(failed)?;
         let (typed, inputs) = mpsc::channel(INPUTS_MAX);
         let (frames, drawn) = sync_channel(1);
         let (over, ended) = oneshot::channel();
         let thread = |name: &str| std::thread::Builder::new().name(name.to_owned());
         thread("keys").spawn(move || read_inputs(&typed)).map_err(failed)?;
         let drawing = move || {
-            draw_frames(screen, &drawn);
+            // Draw until the channel is closed or a write fails, and then restore the terminal.
+            drawn.iter().try_for_each(|frame| screen.draw(frame)).ok();
+            drop(screen);
             // Ignore the error, because the `Terminal` may already have been dropped.
             over.send(()).ok();
         };
@@ -149,15 +151,6 @@ fn key(event: &Event) -> Option<Key> {
 pub(super) fn size() -> Size {
     let (columns, rows) = crossterm::terminal::size().unwrap_or((80, 24));
     Size { columns: columns.into(), rows: rows.into() }
-}
-
-/// Draws frames until the channel is closed or a write fails.
-fn draw_frames(mut screen: Screen, frames: &Receiver<Frame>) {
-    while let Ok(frame) = frames.recv() {
-        if screen.draw(frame).is_err() {
-            return;
-        }
-    }
 }
 
 /// The screen of the terminal, and its current content. Dropping it restores the terminal.
