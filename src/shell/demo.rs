@@ -239,13 +239,9 @@ impl<'a> Demo<'a> {
             "   {after:>4.1} s  {}  ",
             self.out.style.paint(status, &format!("{:<8}", status.as_str()))
         );
-        let words = wrapped(&printable(&event.summary), WIDTH - 21);
-        let mut lines = words.iter();
-        self.print(&format!("{head}{}\n", lines.next().map_or("", String::as_str)))?;
-        for line in lines {
-            self.print(&format!("{}{line}\n", " ".repeat(21)))?;
-        }
-        Ok(())
+        let lines = wrapped(&printable(&event.summary), WIDTH - 21);
+        let line_break = format!("\n{}", " ".repeat(21));
+        self.print(&format!("{head}{}\n", lines.join(&line_break)))
     }
 
     /// Waits for a heartbeat that reports OK with all three peers online, and returns it.
