@@ -1,6 +1,5 @@
 //! Publishes a test alert and its resolution, on the same connection and subjects as real alerts.
 
-use std::future::Future;
 use std::time::Duration;
 
 use super::probe::Probe;

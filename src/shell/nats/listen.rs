@@ -1,6 +1,5 @@
 //! The subscriber behind `metawatch listen`. It reports alert events, heartbeats and missing heartbeats.
 
-use std::future::Future;
 use std::time::Duration;
 
 use async_nats::{Message, Subscriber};

@@ -1,6 +1,5 @@
 //! The collector's connection to NATS: it sends and receives, and decides nothing.
 
-use std::future::Future;
 use std::sync::atomic::Ordering;
 
 use async_nats::connection::State;

@@ -20,11 +20,9 @@ mod shown;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use flags::ConnectFlags;
-pub(crate) use flags::parse_server_flag;
+pub(crate) use flags::{ConnectFlags, parse_server_flag};
 pub use secret::Env;
-pub(crate) use secret::{Secret, SecretSource};
-pub(crate) use secret::{resolve_secret, unreadable};
+pub(crate) use secret::{Secret, SecretSource, resolve_secret, unreadable};
 pub(crate) use shown::shown_path;
 
 use crate::base::duration::parse_duration;
