@@ -218,7 +218,7 @@ fn for_stopped_replicas() -> Vec<Advice> {
     let impact = run_metawatch("list the streams, with the error of each server", "impact");
     let urgency = instruct(
         "do not wait: consumers whose leader is on that server may have stopped delivering, and a write error \
-         on a second server does not page again",
+         on a second server can stop these streams",
     );
     [vec![impact], for_write_error("a server"), vec![urgency]].concat()
 }
