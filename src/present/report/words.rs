@@ -152,7 +152,6 @@ pub(crate) fn opinions(peer: &PeerView) -> String {
             .routes
             .iter()
             .filter(|(_, route)| **route == Route::Held)
-            .take(NAMED_MAX)
             .map(|(name, _)| name.to_string())
             .collect();
         match held.as_slice() {
