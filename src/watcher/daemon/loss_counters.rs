@@ -1,6 +1,6 @@
 //! Counts the messages and other data that a watcher drops, by kind.
 //!
-//! The outbox reports dropped events itself ([`crate::outbox`]). Everything else that is dropped is counted
+//! The outbox reports dropped events itself ([`crate::publish::outbox`]). Everything else that is dropped is counted
 //! here. Every heartbeat carries the counts (`lost`), and each kind is logged when it first occurs and then
 //! at most once a minute.
 

@@ -5,6 +5,9 @@
 //! server ID that it ended, so it is counted only once.
 //!
 //! A *run* is one lifetime of a server process, identified by its server ID.
+//!
+//! `stores`, `total_outages` and `restarts` each get their own copy of the saved IDs, because they trust them for
+//! different times: for a day, until a newer copy arrives, and for as long as a crash still counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
