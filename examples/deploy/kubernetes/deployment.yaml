@@ -15,7 +15,8 @@ spec:
   serviceName: metawatch
   # No watcher is ready during an outage, and the second must not wait for the first.
   podManagementPolicy: Parallel
-  # Gives a restarted watcher time to rejoin before a rollout stops the other.
+  # Gives a restarted watcher time to rejoin before a rollout stops the other. With Parallel, Kubernetes ignores this
+  # before 1.34, and continues as soon as the pod is ready.
   minReadySeconds: 10
   selector:
     matchLabels: { app.kubernetes.io/name: metawatch }
