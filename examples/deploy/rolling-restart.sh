@@ -18,7 +18,8 @@
 #                         streams whose replica with the most messages may restart
 #   NEXT_VERSION=2.14.5   the nats-server version that COMMAND starts, if that is an upgrade
 #
-# The script exits at the first step that fails. It takes no lock, so don't run it twice at the same time.
+# If a server is refused, the script prints the reason and its cure at once, and keeps waiting for an OK.
+# It exits at the first step that fails. It takes no lock, so don't run it twice at the same time.
 set -euf
 
 if [ $# -lt 2 ]; then
@@ -57,6 +58,28 @@ ok_to_stop() {
   metawatch ok-to-stop "$@" ${NEXT_VERSION:+"--next-version=$NEXT_VERSION"} -- "$name"
 }
 
+# wait_for_ok SERVER [FLAG...]
+# `ok-to-stop --wait` explains a refusal only when its time is up, so this first prints the full answer to stderr.
+wait_for_ok() {
+  shown=''
+  # "Cannot tell" is usual just after a restart, and can hide a refusal, so ask a few times.
+  for tries_left in 4 3 2 1 0; do
+    code=0
+    answer=$(ok_to_stop "$@") || code=$?
+    if [ "$code" = 0 ]; then
+      printf '%s\n' "$answer"
+      return
+    fi
+    [ "$answer" = "$shown" ] || printf '%s\n\n' "$answer" >&2
+    shown=$answer
+    if [ "$code" != 3 ] || [ "$tries_left" = 0 ]; then break; fi
+    sleep 1
+  done
+  echo "waiting up to $limit s for an OK for $1. If that needs action, take it now, or press Ctrl-C" >&2
+  # Wait in a single call, because it remembers missing messages that a later check can no longer prove.
+  ok_to_stop "$@" --wait "${limit}s"
+}
+
 strict='' keep=false
 if is_on "${STRICT:-0}"; then strict=1; fi
 if is_on "${KEEP_MESSAGES:-1}"; then keep=true; fi
@@ -75,7 +98,7 @@ for server; do
   # Another server could fail while we fetch the ID, so check again immediately before the restart.
   deadline=$(($(date +%s) + limit))
   while :; do
-    ok_to_stop "$server" --wait "${limit}s" ${strict:+--strict} --keep-messages="$keep"
+    wait_for_ok "$server" ${strict:+--strict} --keep-messages="$keep"
     before=$(id_of "$server")
     [ -n "$before" ] || fail "$server stopped responding"
     if ok_to_stop "$server" ${strict:+--strict} --keep-messages="$keep" >/dev/null; then break; fi
@@ -93,6 +116,6 @@ done
 
 # No restart follows, so this only waits for the replicas to catch up.
 for server; do
-  ok_to_stop "$server" --wait "${limit}s" --keep-messages=false >/dev/null || fail "all servers have restarted, but may not have caught up. Run: metawatch ok-to-stop $server"
+  wait_for_ok "$server" --keep-messages=false >/dev/null || fail "all servers have restarted, but may not have caught up. Run: metawatch ok-to-stop $server"
 done
 echo "done: all listed servers have restarted, and ok-to-stop passes for each"

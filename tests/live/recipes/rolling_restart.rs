@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use crate::support::skipped;
 
@@ -16,20 +16,56 @@ case $1 in
 esac
 "#;
 
+/// Like [`METAWATCH`], but it prints each answer, and like the real command, only progress while it waits.
+const TALKING_METAWATCH: &str = r#"#!/bin/sh
+echo "$1" >>calls
+case $1 in
+  view) echo "{\"servers\": [{\"name\": \"s1\", \"id\": \"$(grep -c restart calls)\"}]}" ;;
+  ok-to-stop)
+    case $* in *--wait*) echo 'waiting: progress' >&2 ;; esac
+    code=$(printf '%s\n' $CODES | head -n "$(grep -c ok-to-stop calls)" | tail -n 1)
+    echo "full answer $code"
+    exit "$code" ;;
+esac
+"#;
+
 /// Runs `rolling-restart.sh` with a fake `ok-to-stop` that exits with `codes`. Returns whether the script
 /// succeeded, and the commands that it ran.
 fn roll(codes: &str, wait: &str) -> (bool, String) {
+    let (output, calls) = roll_with(METAWATCH, codes, wait);
+    (output.status.success(), calls)
+}
+
+fn roll_with(metawatch: &str, codes: &str, wait: &str) -> (Output, String) {
     let dir = tempfile::tempdir().unwrap();
     // Write the script from a child process, because it cannot be executed while this process has it open for
     // writing (ETXTBSY).
     let mut write = Command::new("sh");
-    write.args(["-c", r#"printf %s "$0" >metawatch"#, METAWATCH]).current_dir(&dir).status().unwrap();
+    write.args(["-c", r#"printf %s "$0" >metawatch"#, metawatch]).current_dir(&dir).status().unwrap();
     fs::set_permissions(dir.path().join("metawatch"), fs::Permissions::from_mode(0o755)).unwrap();
     let path = format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap());
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/deploy/rolling-restart.sh"));
     script.args(["echo restart >>calls", "s1"]).current_dir(&dir).env_clear();
     let output = script.envs([("PATH", &*path), ("CODES", codes), ("WAIT", wait)]).output().unwrap();
-    (output.status.success(), fs::read_to_string(dir.path().join("calls")).unwrap_or_default())
+    (output, fs::read_to_string(dir.path().join("calls")).unwrap_or_default())
+}
+
+#[test]
+fn shows_refusal_before_waiting() {
+    if Command::new("jq").arg("--version").output().is_err() {
+        return skipped("the script for rolling restarts, because there is no jq");
+    }
+    // The answer is "cannot tell" (3) while the previous server starts, which hides the refusal (2) behind it.
+    // The last case is refused only after the last restart.
+    for (codes, shown, exit_code) in
+        [("2", 2, 2), ("3 3 2", 2, 2), ("3", 3, 3), ("2 0", 2, 0), ("0 0 2", 2, 3)]
+    {
+        let (output, _) = roll_with(TALKING_METAWATCH, codes, "60");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        let (before_waiting, _) = printed.split_once("waiting: progress").expect(codes);
+        assert_eq!(before_waiting.matches(&format!("full answer {shown}")).count(), 1, "{codes}: {output:?}");
+        assert_eq!(output.status.code(), Some(exit_code), "{codes}: {output:?}");
+    }
 }
 
 #[test]
