@@ -9,22 +9,24 @@ Read `metawatch explain late-restore` first, which says when to run it. It needs
 Connect as a user in the stream's account, with NATS_URL and either NATS_USER and NATS_PASSWORD, or NATS_CREDS.
 For TLS, set NATS_CA, NATS_CERT and NATS_KEY as needed. The contexts of the nats CLI are not read.
 
-Without --publish, it changes nothing on the servers. It lists each later message in STREAM.preview, and records its
-progress in STREAM.progress, so run it again in the same directory to resume.
+Without --publish, it changes nothing on the servers. It reads the whole stream on both sides, and lists each message
+that the cluster lacks in STREAM.preview. It records its progress in STREAM.progress, so use the same directory to
+resume, and for every copy of a stream.
 
 Messages get new sequences and times, so their max_age and TTL begin again. They keep their headers, except
 Nats-Expected-*, Nats-Batch-*, Nats-Scheduler and Nats-Schedule-Next. They get new Nats-Expected-* headers, which keep
-out duplicates.
+out duplicates, and Metawatch-Origin, by which a later run recognizes them.
 
 A key is only overwritten if the cluster's value is certainly older. If the sequences don't show that, the timestamps
 must differ by more than 10 seconds, so the servers' clocks must be closer than that. Check the keys that it skips.
 
-It exits with 1 if it refuses or is interrupted.
+It exits with 1 if it refuses, needs a decision, is interrupted, or has published messages out of order.
 """
 
 import argparse
 import asyncio
 import base64
+import contextlib
 import json
 import os
 import re
@@ -32,17 +34,21 @@ import ssl
 import sys
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import astuple, dataclass
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from dataclasses import astuple, dataclass, field
 from datetime import datetime
 from pathlib import Path
 from typing import Any
 
 import nats
 from nats.aio.client import Client
+from nats.aio.msg import Msg
 
 type Json = dict[str, Any]
 type Headers = list[tuple[str, str]]
+# The sequence and time with which a message was stored. They are the same in every replica and copy.
+type Identity = tuple[int, str]
+type Verdicts = list[tuple[Message, str]]
 
 TIMEOUT = 30
 # How many seconds the clocks of two servers may be apart.
@@ -53,10 +59,15 @@ NO_MESSAGE = 10037
 WRONG_LAST_SEQUENCE = 10071
 GUARD = "Nats-Expected-Last-Sequence"
 KEY_GUARD = "Nats-Expected-Last-Subject-Sequence"
+# Its value is the stream, the sequence that the message was meant to get, and its original sequence and time.
+ORIGIN = "Metawatch-Origin"
+# A weighted mapping changes only some messages, so a few subjects are traced repeatedly, up to this many times in all.
+TRACES = 256
+TRACE_TIMEOUT = 5
 # Where `metawatch explain load-copy` puts the copy's consumers.
 SAVED_CONSUMERS = "reader/jetstream/$G/streams/{}/saved-obs"
 SECONDS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "": 1, "m": 60, "h": 3600}
-BUSY = "something else publishes to the stream. Stop it, and run this again to resume"
+BUSY = "something else publishes to the stream, such as a client or a source. Stop it, and run this again to resume"
 
 PUBLISH = "publish"
 NO_ROLLUP = "publish without Nats-Rollup, which could delete newer messages"
@@ -65,6 +76,9 @@ DOUBTFUL = "skip, because the cluster's value may be newer. Compare the two"
 ACKNOWLEDGED = "skip, because the copy's consumers have acknowledged it"
 EXPIRED = "skip, because it has passed its max_age or TTL"
 SOURCED = "skip, because it was sourced from another stream"
+REMOVED = "skip, because the stream's limits or a rollup have removed it"
+GAP = "skip, because it may have been deleted or consumed. See --gaps"
+REPEAT = "skip, because consumers may have processed it. See --repeats"
 
 
 class Stop(Exception):
@@ -84,6 +98,22 @@ class Message:
     def header(self, name: str) -> str:
         return next((value for key, value in self.headers or [] if key == name), "")
 
+    @property
+    def identity(self) -> Identity:
+        return self.sequence, self.time
+
+    def origin(self, stream: str) -> Identity:
+        """Returns the identity of the message that this one recovers, or else its own.
+
+        A source or an application can copy the header to another message, whose stream or sequence then differs.
+        """
+        match self.header(ORIGIN).split():
+            case [name, slot, sequence, timestamp] if (name, slot) == (stream, str(self.sequence)):
+                with contextlib.suppress(ValueError):
+                    seconds(timestamp)
+                    return int(sequence), timestamp
+        return self.identity
+
 
 @dataclass
 class Fork:
@@ -96,6 +126,8 @@ class Fork:
 
     def is_older(self, sequence: int, timestamp: str, message: Message) -> bool:
         """Returns whether the cluster's message with this sequence and time certainly precedes one of the copy's."""
+        if message.sequence <= self.shared:
+            return sequence < message.sequence and seconds(timestamp) <= seconds(message.time)
         if sequence <= self.shared:
             # Unless the stream was replaced between two runs, and has used the sequence again.
             return seconds(timestamp) < seconds(message.time) + MAX_SKEW
@@ -128,9 +160,14 @@ def parse_headers(block: bytes) -> Headers | None:
 
 def headers_to_send(message: Message, verdict: str) -> Headers:
     # Nats-Schedule-Next purges the subject in Nats-Scheduler, which may hold a newer schedule by now.
-    dropped = ["Nats-Expected-", "Nats-Batch-", "Nats-Scheduler", "Nats-Schedule-Next"]
+    dropped = ["Nats-Expected-", "Nats-Batch-", "Nats-Scheduler", "Nats-Schedule-Next", ORIGIN]
     dropped += ["Nats-Rollup"] if verdict == NO_ROLLUP else []
     return [(key, value) for key, value in message.headers or [] if not key.startswith(tuple(dropped))]
+
+
+def origin_header(stream: str, message: Message, slot: int) -> tuple[str, str]:
+    sequence, timestamp = message.origin(stream)
+    return ORIGIN, f"{stream} {slot} {sequence} {timestamp}"
 
 
 def content(message: Message) -> tuple[str, bytes, Headers]:
@@ -143,8 +180,29 @@ def wire_size(message: Message, headers: Headers) -> int:
     return message.size + (len(f"NATS/1.0\r\n{lines}\r\n".encode()) if headers else 0)
 
 
+def stored_size(message: Message, added: Headers | None = None) -> int:
+    # File storage adds up to 34 bytes to each message.
+    return wire_size(message, [*(message.headers or []), *(added or [])]) + len(message.subject) + 34
+
+
 def seconds(timestamp: str) -> float:
     return datetime.fromisoformat(timestamp).timestamp()
+
+
+def runs(sequences: Iterable[int]) -> list[list[int]]:
+    """Returns the first and last of each run of consecutive sequences."""
+    found: list[list[int]] = []
+    for sequence in sorted(sequences):
+        if found and found[-1][1] + 1 == sequence:
+            found[-1][1] = sequence
+        else:
+            found.append([sequence, sequence])
+    return found
+
+
+def ranges(sequences: Iterable[int], limit: int | None = 20) -> str:
+    parts = [str(first) if first == last else f"{first}-{last}" for first, last in runs(sequences)]
+    return ", ".join(parts[:limit]) + (f" and {len(parts) - limit} more ranges" if limit and len(parts) > limit else "")
 
 
 def matches(pattern: str, subject: str) -> bool:
@@ -182,6 +240,8 @@ class Stream:
         self.clock_offset = 0.0
         # The sequence of the last message on each subject, as far as the script has read or written it.
         self.revisions: dict[str, int] = {}
+        # Whether a subject mapping could not be ruled out.
+        self.may_map = False
 
     async def ask(self, api: str, **request: object) -> Json:
         try:
@@ -219,8 +279,9 @@ class Stream:
                 TICKER.show(f"comparing with {self.place}: {len(results)} of {len(items)}")
         return results
 
-    async def read(self, first: int, last: int) -> list[Message]:
-        """Returns the messages in this range without their payloads. The server jumps over deleted sequences."""
+    async def read(self, first: int) -> list[Message]:
+        """Returns the messages from this sequence on, without their payloads. The server jumps over deleted ones."""
+        first, last = max(first, self.state["first_seq"], 1), self.state["last_seq"]
         step = (last - first) // self.parallel + 1
 
         async def read_part(start: int) -> list[Message]:
@@ -312,101 +373,186 @@ def is_acknowledged(message: Message, saved: dict[str, SavedConsumer], consumers
 class Progress:
     """A journal with a line before and after each publish, so that only the last batch can be in doubt."""
 
-    def __init__(self, path: Path, clock: Callable[[], float]) -> None:
-        self.path, self.clock = path, clock
+    def __init__(self, path: Path, clock: Callable[[], float], is_preview: bool) -> None:
+        self.path, self.clock, self.is_preview = path, clock, is_preview
         text = path.read_text() if path.exists() else ""
         # A full disk can cut off the last line.
         complete = text[: text.rfind("\n") + 1]
         if complete != text:
             os.truncate(path, len(complete))
-        # The latest entry for each sequence of the copy.
-        self.entries: dict[int, Json] = {}
-        # For each sequence that the script has written in the cluster, the message's sequence in the copy.
-        self.stored: dict[int, int] = {}
-        self.remember([json.loads(line) for line in complete.splitlines()])
-        # Publishing can remove the messages that show the fork, so a resumed run takes it from the journal.
-        self.fork = next((Fork(*it["fork"]) for it in self.entries.values()), Fork(0, 0))
+        # The latest entry for each message, from whichever copy.
+        self.entries: dict[Identity, Json] = {}
+        # What each run found in both the copy and the cluster, before publishing or consumers could remove it.
+        self.comparisons: list[Json] = []
+        self.fork = Fork(0, 0)
+        try:
+            self.remember([json.loads(line) for line in complete.splitlines()])
+        except (ValueError, KeyError, TypeError) as error:
+            raise Stop(f"{path} is damaged. To start from the beginning, move it away") from error
 
     def remember(self, entries: list[Json]) -> None:
-        self.entries |= {it["seq"]: it for it in entries}
-        self.stored |= {it["slot"]: it["seq"] for it in entries if it["event"] == "stored"}
+        self.comparisons += [it for it in entries if it["event"] == "compared"]
+        self.entries |= {(it["seq"], it["time"]): it for it in entries if it["event"] != "compared"}
+
+    def append(self, entries: list[Json]) -> None:
+        common = {"at": int(self.clock()), "fork": astuple(self.fork)}
+        entries = [it | common for it in entries]
+        if not self.is_preview:
+            with self.path.open("a") as file:
+                file.write("".join(json.dumps(it) + "\n" for it in entries))
+        self.remember(entries)
 
     def record(self, *events: tuple[str, Message, int]) -> None:
         """Each event has a slot, which is the sequence that the message got in the cluster, or was meant to get."""
-        common = {"at": int(self.clock()), "fork": astuple(self.fork)}
-        entries = [
-            {"event": event, "seq": it.sequence, "time": it.time, "slot": slot, **common} for event, it, slot in events
+        self.append([{"event": event, "seq": it.sequence, "time": it.time, "slot": slot} for event, it, slot in events])
+
+    def record_plan(self, shared: list[Message], verdicts: Verdicts) -> None:
+        """A resumed run keeps these skips, because their evidence, such as a delete marker, can be gone by then."""
+        kept = [(it, verdict) for it, verdict in verdicts if verdict in (NEWER, DOUBTFUL, ACKNOWLEDGED)]
+        entries: list[Json] = [
+            {"event": "skipped", "seq": it.sequence, "time": it.time, "verdict": verdict}
+            for it, verdict in kept
+            if self.event(it) != "skipped"
         ]
-        with self.path.open("a") as file:
-            file.write("".join(json.dumps(it) + "\n" for it in entries))
-        self.remember(entries)
+        if shared:
+            found = runs(it.sequence for it in shared)
+            entries.append({"event": "compared", "seq": shared[-1].sequence, "time": shared[-1].time, "runs": found})
+        self.append(entries)
 
-    def unsettled(self) -> list[Json]:
-        return [it for it in self.entries.values() if it["event"] in ("sending", "rejected")]
+    def event(self, message: Message) -> str:
+        return str(self.entries.get(message.identity, {}).get("event", ""))
+
+    def stored(self) -> dict[int, Identity]:
+        """Returns the message that the script has written at each sequence of the cluster."""
+        return {it["slot"]: identity for identity, it in self.entries.items() if it["event"] == "stored"}
 
 
-async def settle(copy: Stream, stream: Stream, progress: Progress) -> None:
+async def settle(copy: Stream, stream: Stream, progress: Progress, messages: list[Message], choice: str | None) -> None:
     """Finds out which of the messages without an acknowledgement were stored."""
-    last, highest = stream.state["last_seq"], max(it["slot"] for it in progress.entries.values())
-    for entry in progress.unsettled():
-        message, slot = await copy.get(has_data=True, seq=entry["seq"]), entry["slot"]
-        if not message:
+    last, stored = stream.state["last_seq"], progress.stored()
+    outcomes: list[tuple[str, Message, int]] = []
+    unconfirmed: list[int] = []
+    for message in messages:
+        if (event := progress.event(message)) not in ("sending", "rejected"):
             continue
-        if slot > last or slot in progress.stored:
+        slot = progress.entries[message.identity]["slot"]
+        if slot > last or slot in stored:
             is_stored = False
         elif found := await stream.get(has_data=True, seq=slot):
             # Even after a rejection, which an earlier attempt causes if it arrives late.
-            is_stored = content(found) == content(message)
+            original = await copy.get(has_data=True, seq=message.sequence)
+            is_stored = original is not None and content(found) == content(original)
         else:
-            # It was consumed. If nothing was written beyond the batch or after its time, the batch filled the slot.
-            is_recent = abs(seconds(stream.state["last_ts"]) - entry["at"]) < 2 * TIMEOUT
-            is_stored = entry["event"] == "sending" and last <= highest and is_recent
-            if entry["event"] == "sending" and not is_stored:
-                print(f"Others may have published meanwhile, so message {message.sequence} may arrive twice.")
-        progress.record(("stored" if is_stored else "rejected", message, slot))
+            # The slot was consumed, and nothing shows whether this message or another publisher's had filled it.
+            unconfirmed += [message.sequence] if event == "sending" else []
+            is_stored = event == "sending" and choice == "skip"
+        outcomes.append(("stored" if is_stored else "rejected", message, slot))
+    if unconfirmed and not choice:
+        raise Stop(
+            f"an earlier run got no acknowledgement for messages {ranges(unconfirmed, None)}, and the sequences that"
+            " they should have got are consumed. If nothing else has published since, they have arrived, so add"
+            " --unconfirmed skip. Otherwise add --unconfirmed publish, which can deliver them twice"
+        )
+    if outcomes:
+        progress.record(*outcomes)
 
 
-async def remaining_messages(copy: Stream, stream: Stream, progress: Progress) -> list[Message]:
-    """Returns the later messages that earlier runs have not dealt with."""
-    furthest = max(progress.entries)
-    message = await copy.get(seq=furthest)
-    is_same = message.time == progress.entries[furthest]["time"] if message else furthest < copy.state["first_seq"]
-    if not is_same or stream.state["last_seq"] < max(progress.stored, default=0):
-        raise Stop(f"{progress.path} is about another copy or stream. To start from the beginning, move it away")
-    await settle(copy, stream, progress)
-    print(f"Earlier runs have published {len(progress.stored)} messages, according to {progress.path}.")
-    unsettled = {it["seq"] for it in progress.unsettled()}
-    messages = await copy.read(min(unsettled, default=furthest + 1), copy.state["last_seq"])
-    return [it for it in messages if it.sequence in unsettled or it.sequence not in progress.entries]
+@dataclass
+class Comparison:
+    # The copy's messages that the cluster has too, or had in an earlier run.
+    shared: list[Message] = field(default_factory=list)
+    # The copy's messages that the cluster lacks, and that no run has published.
+    missing: list[Message] = field(default_factory=list)
+    # The sequences in the copy of the messages that runs have published.
+    recovered: set[int] = field(default_factory=set)
+    # The original identity of each message in the cluster that a run has published.
+    own: dict[int, Identity] = field(default_factory=dict)
+    # The cluster's messages by sequence.
+    held: dict[int, Message] = field(default_factory=dict)
+    # What cannot be read from the copy.
+    damage: list[str] = field(default_factory=list)
 
 
-async def later_messages(copy: Stream, stream: Stream) -> tuple[list[Message], Fork]:
-    """Returns the copy's messages after the last one that has the same sequence and time in the cluster."""
-    state, differing = stream.state, [copy.state["last_seq"] + 1]
+async def read_copy(copy: Stream, start: int) -> tuple[list[Message], set[int]]:
+    """Returns the copy's messages, and the sequences of those that are unreadable.
 
-    async def is_shared(message: Message) -> bool:
-        # A drained queue still knows the time of its last message.
-        if (message.sequence, message.time) == (state["last_seq"], state["last_ts"]):
-            return True
-        found = state["first_seq"] <= message.sequence <= state["last_seq"] and await stream.get(seq=message.sequence)
-        if found and found.time != message.time:
-            differing.append(message.sequence)
-        return bool(found and found.time == message.time)
+    A server answers for a damaged message as for a deleted one, so only the counts reveal it.
+    """
+    state, messages = copy.state, await copy.read(start)
+    unreadable = set[int]((state.get("lost") or {}).get("msgs") or [])
+    if len(messages) < state["messages"]:
+        details = (await copy.ask("STREAM.INFO", deleted_details=True))["state"]
+        # The server can notice the damage while it reads, and from then on lists those messages as deleted too.
+        unreadable |= set((details.get("lost") or {}).get("msgs") or [])
+        known = {it.sequence for it in messages} | set(details.get("deleted") or [])
+        rest = [it for it in range(max(start, state["first_seq"]), state["last_seq"] + 1) if it not in known]
+        found = await copy.each(rest, lambda it: copy.get(seq=it))
+        unreadable |= {sequence for sequence, it in zip(rest, found, strict=True) if not it}
+        messages = sorted([*messages, *filter(None, found)], key=lambda it: it.sequence)
+        if details["messages"] < state["messages"] and not unreadable:
+            raise Stop("messages have vanished from the copy while it was read")
+    return messages, {it for it in unreadable if it >= start}
 
-    if (copy.state["last_seq"], copy.state["last_ts"]) == (state["last_seq"], state["last_ts"]):
-        return [], Fork(0, 0)
-    later: list[Message] = []
-    last, count, first = copy.state["last_seq"], 256, max(copy.state["first_seq"], 1)
-    while last >= first:
-        messages = await copy.read(max(first, last - count + 1), last)
-        shared = [index for index, it in enumerate(await stream.each(messages, is_shared)) if it]
-        if shared:
-            sequence = messages[shared[-1]].sequence
-            print(f"The last message that both have is {sequence}.")
-            return messages[shared[-1] + 1 :] + later, Fork(sequence, min(it for it in differing if it > sequence))
-        later, last, count = messages + later, last - count, count * 2
-    print("No message is in both, so the whole copy counts as later. Consumers may have processed some of it.")
-    return later, Fork(0, 0)
+
+def find_fork(copy: Stream, stream: Stream, messages: list[Message], held: dict[int, Message]) -> Fork:
+    # A drained queue still knows the time of its last message.
+    ours = {it.identity for it in messages} | {(copy.state["last_seq"], copy.state["last_ts"])}
+    theirs = {it.identity for it in held.values()} | {(stream.state["last_seq"], stream.state["last_ts"])}
+    shared = max((sequence for sequence, _ in ours & theirs), default=0)
+    differing = (it.sequence for it in messages if it.sequence > shared and it.sequence in held)
+    return Fork(shared, min(differing, default=copy.state["last_seq"] + 1)) if shared else Fork(0, 0)
+
+
+def is_replaced(stream: Stream, progress: Progress, held: dict[int, Message], once_shared: list[Message]) -> bool:
+    """Returns whether the cluster has lost what the journal saw in it, and may have used the sequences again."""
+
+    def is_overwritten(slot: int, identity: Identity) -> bool:
+        if not (found := held.get(slot)) or found.origin(stream.name) == identity:
+            return False
+        return bool(seconds(found.time) > progress.entries[identity]["at"] + MAX_SKEW)
+
+    stored = progress.stored()
+    return (
+        stream.state["last_seq"] < max([*stored, *(it.sequence for it in once_shared)], default=0)
+        or any(is_overwritten(*it) for it in stored.items())
+        or any(held.get(it.sequence, it).time != it.time for it in once_shared)
+    )
+
+
+async def compare(copy: Stream, stream: Stream, progress: Progress, arguments: argparse.Namespace) -> Comparison:
+    """Compares every message, because a replica can lack some, or hold others in their place, anywhere."""
+    messages, unreadable = await read_copy(copy, arguments.start)
+    held = {it.sequence: it for it in await stream.read(arguments.start)}
+    fork = find_fork(copy, stream, messages, held)
+    if not fork.shared and arguments.start > 1:
+        raise Stop(f"no message from {arguments.start} on is in both the copy and the cluster. Lower --start")
+
+    # A journal's entry only applies to a copy that has its message, because another copy can have another history.
+    identities = {it.identity for it in messages}
+    earlier = [it for it in (*progress.comparisons, *progress.entries.values()) if (it["seq"], it["time"]) in identities]
+    seen = {it for entry in earlier for first, last in entry.get("runs", []) for it in range(first, last + 1)}
+    if is_replaced(stream, progress, held, [it for it in messages if it.sequence in seen]):
+        raise Stop(f"the stream was replaced or reset since {progress.path} was written. To start again, move that away")
+    # Publishing can remove the messages that show the fork.
+    progress.fork = max([*(Fork(*it["fork"]) for it in earlier), fork], key=lambda it: it.shared)
+    await settle(copy, stream, progress, messages, arguments.unconfirmed)
+
+    marked = {it.sequence: origin for it in held.values() if (origin := it.origin(stream.name)) != it.identity}
+    published = {(origin, held[slot].subject) for slot, origin in marked.items()}
+    result = Comparison(own=progress.stored() | marked, held=held)
+    last = stream.state["last_seq"], stream.state["last_ts"]
+    for message in messages:
+        twin = held.get(message.sequence)
+        if message.sequence in seen or message.identity in (last, twin and twin.identity):
+            result.shared.append(message)
+        elif progress.event(message) in ("stored", "duplicate") or (message.origin(stream.name), message.subject) in published:
+            result.recovered.add(message.sequence)
+        else:
+            result.missing.append(message)
+    # Damage to the copy does no harm where the cluster has the message.
+    if unreadable := unreadable - {it for it in held if it <= progress.fork.shared}:
+        result.damage.append(f"these messages are unreadable: {ranges(unreadable, None)}")
+    return result
 
 
 def ttl_of(message: Message) -> float:
@@ -414,40 +560,116 @@ def ttl_of(message: Message) -> float:
     return sum(float(number) * SECONDS[unit] for number, unit in parts)
 
 
-async def newest_by_subject(stream: Stream, later: list[Message]) -> dict[str, Message]:
+async def newest_by_subject(stream: Stream, missing: list[Message]) -> dict[str, Message]:
     """Returns the cluster's last message on each subject where publishing could replace it."""
     is_limited = stream.is_keyed() or stream.config.get("max_msgs_per_subject", -1) > 0
-    subjects = list({it.subject for it in later if is_limited or it.header("Nats-Rollup")})
+    subjects = list({it.subject for it in missing if is_limited or it.header("Nats-Rollup")})
     return {it.subject: it for it in await stream.each(subjects, lambda it: stream.get(last_by_subj=it)) if it}
 
 
+def removed_by_limits(stream: Stream, gaps: list[Message], held: dict[int, Message]) -> set[int]:
+    """Returns the sequences that the cluster would have deleted by now, even if it had never lost a message."""
+    config, state = stream.config, stream.state
+    largest = max((stored_size(it) for it in gaps), default=0)
+    is_full = 0 < config["max_msgs"] <= state["messages"] or 0 < config["max_bytes"] < state["bytes"] + largest
+    rolled_up = max((it.sequence for it in held.values() if it.header("Nats-Rollup").lower() == "all"), default=0)
+    floor = max(rolled_up, state["first_seq"] if is_full and config["discard"] == "old" else 0)
+    counts, oldest = Counter(it.subject for it in held.values()), {it.subject: it for it in reversed(held.values())}
+
+    def is_displaced(message: Message) -> bool:
+        first = oldest.get(message.subject)
+        if not first or first.sequence < message.sequence:
+            return False
+        return bool(first.header("Nats-Rollup")) or 0 < config.get("max_msgs_per_subject", -1) <= counts[message.subject]
+
+    return {it.sequence for it in gaps if it.sequence < floor or is_displaced(it)}
+
+
+def judge_key(message: Message, current: Message, own: Identity | None, fork: Fork) -> str | None:
+    """Returns why the message must not replace its key's current value. `own` is set if a run has published that."""
+    sequence, timestamp = own or current.identity
+    lead = seconds(timestamp) - seconds(message.time)
+    if not own and fork.is_older(sequence, timestamp, message):
+        return None
+    if own and (lead < -MAX_SKEW or (sequence < message.sequence and lead <= 0)):
+        return None
+    is_in_order = bool(own) or message.sequence <= fork.shared
+    return NEWER if lead > MAX_SKEW or (is_in_order and sequence > message.sequence and lead >= 0) else DOUBTFUL
+
+
 def judge(
-    stream: Stream, later: list[Message], newest: dict[str, Message], progress: Progress, done: set[int]
+    stream: Stream, comparison: Comparison, newest: dict[str, Message], progress: Progress, done: set[int]
 ) -> Iterator[tuple[Message, str]]:
-    """Decides what to do with each message. `done` has the sequences that were acknowledged."""
-    revisions, max_age, now = Counter(it.subject for it in later), stream.config.get("max_age", 0) / 1e9, stream.now()
-    state, fork, own = stream.state, progress.fork, progress.stored
+    """Decides what to do with each missing message. `done` has the sequences that were acknowledged."""
+    missing, state, fork = comparison.missing, stream.state, progress.fork
+    revisions, max_age, now = Counter(it.subject for it in missing), stream.config.get("max_age", 0) / 1e9, stream.now()
+    removed = removed_by_limits(stream, [it for it in missing if it.sequence <= fork.shared], comparison.held)
     last = state["last_seq"], state["last_ts"]
-    for message in later:
+    for message in missing:
         written, current, rollup = seconds(message.time), newest.get(message.subject), message.header("Nats-Rollup")
         may_have_newer = current is not None and not fork.is_older(current.sequence, current.time, message)
         # An expired value must still replace the older ones of its key.
         replaces = stream.is_keyed() and (current is not None or revisions[message.subject] > 1)
         is_too_old = 0 < max_age < now - written and message.header("Nats-TTL") != "never"
-        if message.header("Nats-Stream-Source") and stream.config.get("sources"):
+        if progress.event(message) == "skipped":
+            yield message, progress.entries[message.identity]["verdict"]
+        elif message.header("Nats-Stream-Source") and stream.config.get("sources"):
             yield message, SOURCED
-        elif stream.is_keyed() and current and own.get(current.sequence, 0) > message.sequence:
-            yield message, NEWER
-        elif stream.is_keyed() and current and current.sequence not in own and may_have_newer:
-            yield message, NEWER if seconds(current.time) > written + MAX_SKEW else DOUBTFUL
+        elif stream.is_keyed() and current and (skip := judge_key(message, current, comparison.own.get(current.sequence), fork)):
+            yield message, skip
         elif is_too_old or (0 < ttl_of(message) < now - written and not replaces):
             yield message, EXPIRED
         elif message.sequence in done:
             yield message, ACKNOWLEDGED
+        elif message.sequence in removed:
+            yield message, REMOVED
         elif rollup.lower() == "all" and state["messages"] and not fork.is_older(*last, message):
             yield message, NO_ROLLUP
         else:
             yield message, NO_ROLLUP if rollup and may_have_newer and not stream.is_keyed() else PUBLISH
+
+
+def possible_repeats(stream: Stream, comparison: Comparison, fork: Fork, wanted: list[Message]) -> set[int]:
+    """Returns the sequences after the fork that the cluster has used for messages that are gone.
+
+    Those were either these very messages, or others that took their sequences after a loss.
+    """
+    taken = [it.sequence for it in comparison.missing if it.sequence > fork.shared and it.sequence in comparison.held]
+    end = min([*taken, *(it for it in comparison.own if it > fork.shared), stream.state["last_seq"] + 1])
+    return set() if stream.is_keyed() else {it.sequence for it in wanted if fork.shared < it.sequence < end}
+
+
+async def find_mappings(stream: Stream, subjects: set[str]) -> dict[str, str] | None:
+    """Returns the subjects that the account maps to others, or None if the server doesn't tell.
+
+    A server only traces these messages, and delivers them to nobody. Before 2.11 it would store them.
+    """
+    client, version = stream.client, stream.client.connected_server_version
+    if (version.major, version.minor) < (2, 11):
+        return None
+    mapped: dict[str, str] = {}
+    answers = asyncio.Semaphore(0)
+
+    async def receive(reply: Msg) -> None:
+        events = {it["type"]: it for it in json.loads(reply.data)["events"]}
+        if "sm" in events and events["sm"]["to"] != events["in"]["subj"]:
+            mapped[events["in"]["subj"]] = events["sm"]["to"]
+        # Every server on the way answers. The first has received the message from a client, whose kind is 0.
+        if events["in"]["kind"] == 0 and not events["in"].get("error"):
+            answers.release()
+
+    async def trace(subject: str) -> None:
+        await client.publish(subject, headers={"Nats-Trace-Dest": inbox.subject, "Nats-Trace-Only": "true"})
+        await asyncio.wait_for(answers.acquire(), TRACE_TIMEOUT)
+
+    inbox = await client.subscribe(client.new_inbox(), cb=receive)
+    try:
+        await stream.each(list(subjects) * max(1, TRACES // len(subjects)), trace)
+    except TimeoutError:
+        return mapped or None
+    finally:
+        await inbox.unsubscribe()
+    return mapped
 
 
 def stream_obstacles(stream: Stream, consumers: list[Json]) -> Iterator[str]:
@@ -485,13 +707,12 @@ def message_obstacle(stream: Stream, consumers: list[Json], message: Message, ve
     return None
 
 
-async def discards(stream: Stream, plan: list[tuple[Message, str]], newest: dict[str, Message]) -> str | None:
+async def discards(stream: Stream, plan: Verdicts, newest: dict[str, Message]) -> str | None:
     """Returns the limit at which the stream would delete messages to make room."""
     config, state = stream.config, stream.state
     counts = Counter(message.subject for message, _ in plan)
-    # File storage adds up to 34 bytes to each message, and the guards are headers.
     guards = [(GUARD, "0" * 10), *([(KEY_GUARD, "0" * 10)] if stream.is_keyed() else [])]
-    size = sum(wire_size(it, [*(it.headers or []), *guards]) + len(it.subject) + 34 for it, _ in plan)
+    size = sum(stored_size(it, [*guards, origin_header(stream.name, it, 10**9)]) for it, _ in plan)
     if config["discard"] == "old" and 0 < config["max_msgs"] < state["messages"] + len(plan):
         return "max_msgs"
     if config["discard"] == "old" and 0 < config["max_bytes"] < state["bytes"] + size:
@@ -514,15 +735,11 @@ def describe(message: Message) -> str:
     return f"{message.sequence} {message.time} {json.dumps(message.subject)} {kind}"
 
 
-def show(name: str, verdicts: list[tuple[Message, str]], plan: list[tuple[Message, str]], is_resumed: bool) -> None:
-    path, listed = Path(f"{name}.preview"), {str(it.sequence) for it, _ in verdicts}
-    # A resumed run doesn't look at the messages that earlier runs have skipped, and this is their only record.
-    earlier = path.read_text().splitlines(keepends=True) if is_resumed and path.exists() else []
-    skipped = [it for it in earlier if ": skip, because" in it and it.split()[0] not in listed]
-    path.write_text("".join([*skipped, *(f"{describe(it)}: {verdict}\n" for it, verdict in verdicts)]))
-    if skipped:
-        print(f"Earlier runs have skipped {len(skipped)} messages, which are still listed in {path}.")
-    print(f"{len(verdicts)} later messages, listed in {path}")
+def show(name: str, verdicts: Verdicts, plan: Verdicts, fork: Fork) -> None:
+    path, later = Path(f"{name}.preview"), sum(it.sequence > fork.shared for it, _ in verdicts)
+    path.write_text("".join(f"{describe(it)}: {verdict}\n" for it, verdict in verdicts))
+    earlier = f" and {len(verdicts) - later} earlier ones" if later < len(verdicts) else ""
+    print(f"{later} later messages{earlier}, listed in {path}")
     for verdict, count in Counter(verdict for _, verdict in verdicts).most_common():
         print(f"{count:9} to {verdict}")
     if plan:
@@ -542,6 +759,16 @@ def guarded(stream: Stream, message: Message, headers: Headers, last: int, is_fi
     return None if stream.config.get("republish") or wire_size(message, headers) > stream.max_size() else headers
 
 
+async def request_while_connected(client: Client, message: Message, headers: RepeatableHeaders | None) -> Msg:
+    """nats-py would wait for the whole timeout after it has lost its connection."""
+    reply = asyncio.create_task(client.request(message.subject, message.data, TIMEOUT, headers=headers))
+    while not (await asyncio.wait([reply], timeout=1))[0]:
+        if client.is_closed:
+            reply.cancel()
+            raise nats.errors.ConnectionClosedError
+    return reply.result()
+
+
 async def send(stream: Stream, progress: Progress, batch: list[tuple[Message, Headers]], last: int) -> list[Json]:
     """Publishes these messages after the sequence `last`, and returns their acknowledgements."""
 
@@ -552,27 +779,54 @@ async def send(stream: Stream, progress: Progress, batch: list[tuple[Message, He
         if may_replace and not with_guards and (await stream.ask("STREAM.INFO"))["state"]["last_seq"] != slot - 1:
             return {"error": {"err_code": WRONG_LAST_SEQUENCE, "description": "wrong last sequence"}}
         headers = with_guards or headers
-        try:
-            sent = RepeatableHeaders(headers) if headers else None
-            ack = json.loads((await stream.client.request(message.subject, message.data, TIMEOUT, headers=sent)).data)
-        except (nats.errors.Error, ValueError) as error:
-            raise Stop(f"message {message.sequence} got no acknowledgement ({error}). Run this again") from error
+        if wire_size(message, marked := [*headers, origin_header(stream.name, message, slot)]) <= stream.max_size():
+            headers = marked
+        else:
+            print(f"Message {message.sequence} has no room for {ORIGIN}, so only {progress.path} shows it as published.")
+        sent = RepeatableHeaders(headers) if headers else None
+        ack = json.loads((await request_while_connected(stream.client, message, sent)).data)
         if not isinstance(ack, dict) or ack.get("stream") != stream.name:
             raise Stop(f"something other than the stream replies on {message.subject}. Stop it, and run this again")
         return ack
 
     slots = [(message, headers, slot) for slot, (message, headers) in enumerate(batch, last + 1)]
     progress.record(*(("sending", message, slot) for message, _, slot in slots))
-    acks = await asyncio.gather(*(request(*it) for it in slots))
-    outcomes = list(zip(slots, acks, strict=True))
-    progress.record(
-        *(("stored", it, ack["seq"]) if was_stored(ack) else ("rejected", it, slot) for (it, _, slot), ack in outcomes)
-    )
-    stream.revisions |= {it.subject: ack["seq"] for (it, _, _), ack in outcomes if was_stored(ack)}
-    stored = [(slot, ack["seq"]) for (_, _, slot), ack in outcomes if was_stored(ack)]
-    if stored != [(slot, slot) for _, _, slot in slots[: len(stored)]]:
-        raise Stop(BUSY)
-    return acks
+    replies = await asyncio.gather(*(request(*it) for it in slots), return_exceptions=True)
+    events: list[tuple[str, Message, int]] = []
+    for (message, _, slot), reply in zip(slots, replies, strict=True):
+        if isinstance(reply, dict):
+            events.append(("stored", message, reply["seq"]) if was_stored(reply) else ("rejected", message, slot))
+        elif isinstance(reply, nats.errors.NoRespondersError):
+            events.append(("undelivered", message, slot))
+    progress.record(*events)
+    stored = [(message, slot) for event, message, slot in events if event == "stored"]
+    stream.revisions |= {message.subject: slot for message, slot in stored}
+    if stream.may_map:
+        await check_subjects(stream, progress, stored)
+
+    furthest = max((message.sequence for message, _ in stored), default=0)
+    overtaken = [it.sequence for event, it, _ in events if event != "stored" and it.sequence < furthest]
+    disorder = f". These messages were overtaken, and will be out of order: {ranges(overtaken, None)}" if overtaken else ""
+    for (message, _), reply in zip(batch, replies, strict=True):
+        if isinstance(reply, nats.errors.Error | ValueError):
+            raise Stop(f"message {message.sequence} got no acknowledgement ({reply}). Run this again{disorder}") from reply
+        if isinstance(reply, BaseException):
+            raise reply
+    if stored != [(message, slot) for message, _, slot in slots[: len(stored)]]:
+        raise Stop(BUSY + disorder)
+    return [it for it in replies if isinstance(it, dict)]
+
+
+async def check_subjects(stream: Stream, progress: Progress, stored: list[tuple[Message, int]]) -> None:
+    """Reads these messages back, unless they are consumed already, and stops if their subjects have changed."""
+    found = await stream.each(stored, lambda it: stream.get(seq=it[1]), is_quiet=True)
+    changed = [(message, it) for (message, _), it in zip(stored, found, strict=True) if it and it.subject != message.subject]
+    if changed:
+        progress.record(*(("mapped", message, it.sequence) for message, it in changed))
+        raise Stop(
+            f"a subject mapping has changed {changed[0][0].subject} to {changed[0][1].subject}. Delete the cluster's"
+            f" messages {ranges((it.sequence for _, it in changed), None)}, remove the mapping, and run this again"
+        )
 
 
 def was_stored(ack: Json) -> bool:
@@ -584,7 +838,7 @@ async def is_retried(stream: Stream, progress: Progress, message: Message, seque
 
     The copy can use an ID twice, further apart than the duplicate window, and the window outlasts a purge.
     """
-    if not sequence or sequence in progress.stored:
+    if not sequence or sequence in progress.stored():
         return False
     if found := await stream.get(has_data=True, seq=sequence):
         return (found.subject, found.data) == (message.subject, message.data)
@@ -607,9 +861,13 @@ async def send_alone(stream: Stream, progress: Progress, message: Message, heade
     return True
 
 
-async def publish(copy: Stream, stream: Stream, progress: Progress, plan: list[tuple[Message, str]]) -> None:
-    """Publishes in batches. If a message isn't stored, the guards of those behind it fail, so none overtakes it."""
-    start, position, published, limit = stream.state["last_seq"], 0, 0, BATCH
+async def publish(copy: Stream, stream: Stream, progress: Progress, plan: Verdicts) -> int:
+    """Publishes in batches, and returns how many messages were stored.
+
+    If a message isn't stored, the guards of those behind it fail, unless another publisher's message has taken its
+    sequence. The batches begin with one message, so that a running publisher shows before any can overtake another.
+    """
+    start, position, published, limit = stream.state["last_seq"], 0, 0, 1
     while position < len(plan):
         last, size, planned = start + published, 0, list[tuple[Message, Headers]]()
         subjects = set[str]()
@@ -637,48 +895,109 @@ async def publish(copy: Stream, stream: Stream, progress: Progress, plan: list[t
         TICKER.show(f"published {published} of {len(plan)}")
     retried = len(plan) - published
     print(f"Published {published} messages." + (f" Their publishers had already sent {retried} more." if retried else ""))
+    return published
 
 
-async def recover(copy: Stream, stream: Stream, arguments: argparse.Namespace) -> None:
+def leave_out_doubts(
+    stream: Stream, comparison: Comparison, fork: Fork, verdicts: Verdicts, arguments: argparse.Namespace
+) -> tuple[Verdicts, list[str]]:
+    """Applies the operator's choices where the evidence cannot decide, and returns the choices that are still needed."""
+    wanted = [it for it, verdict in verdicts if verdict in (PUBLISH, NO_ROLLUP)]
+    gaps = {it.sequence for it in wanted if it.sequence <= fork.shared}
+    repeats = possible_repeats(stream, comparison, fork, wanted)
+    questions = []
+    if gaps and not arguments.gaps:
+        questions.append(
+            f"the cluster lacks {len(gaps)} messages before the last one that both have: {ranges(gaps)}. If it has lost"
+            " them, add --gaps publish, which appends them. If they were deleted or consumed, add --gaps skip"
+        )
+    if repeats:
+        print(f"Consumers may have processed {len(repeats)} messages, whose sequences the cluster has used: {ranges(repeats)}.")
+        # Without a message in common, the stream was probably emptied, and has used the sequences for other messages.
+        if fork.shared and not arguments.repeats:
+            questions.append(
+                "if the cluster lost messages before it used those sequences, add --repeats publish."
+                " If the copy is merely older, add --repeats skip"
+            )
+    elif wanted and fork.shared and stream.config["retention"] != "limits":
+        known = {it for it in (*comparison.held, *comparison.own) if it > fork.shared}
+        if len(known) < stream.state["last_seq"] - fork.shared:
+            print("If a run in another directory has published some of these, consumers may have processed them.")
+    skips = dict.fromkeys(gaps if arguments.gaps != "publish" else (), GAP)
+    skips |= dict.fromkeys(repeats if arguments.repeats == "skip" else (), REPEAT)
+    for damage in comparison.damage:
+        if arguments.skip_unreadable:
+            print(f"The copy is damaged, and {damage}.")
+        else:
+            questions.append(f"the copy is damaged, and {damage}. Try another copy, or add --skip-unreadable")
+    return [(it, skips.get(it.sequence, verdict)) for it, verdict in verdicts], questions
+
+
+async def find_obstacles(
+    stream: Stream, consumers: list[Json], plan: Verdicts, newest: dict[str, Message], allows_discard: bool
+) -> list[str]:
+    obstacles = list(stream_obstacles(stream, consumers))
+    examples = {message_obstacle(stream, consumers, it, verdict): it.sequence for it, verdict in reversed(plan)}
+    obstacles += [f"message {sequence} {obstacle}" for obstacle, sequence in examples.items() if obstacle]
+    if not allows_discard and (limit := await discards(stream, plan, newest)):
+        obstacles.append(f"it would delete its oldest messages to stay within {limit}. Raise that, or add --allow-discard")
+    if obstacles:
+        return obstacles
+    mappings = await find_mappings(stream, {it.subject for it, _ in plan})
+    stream.may_map = mappings is None
+    if mappings is None:
+        print("The server doesn't trace messages, so make sure that no subject mapping of the account changes these.")
+    elif mappings:
+        source, target = min(mappings.items())
+        obstacles.append(f"a subject mapping would change {source} to {target or 'nothing'}. Remove it until you are done")
+    return obstacles
+
+
+async def recover(copy: Stream, stream: Stream, saved_consumers: Path, arguments: argparse.Namespace) -> None:
     await copy.refresh()
     # In the other order, a consumer that receives a new message in between would seem to be ahead of the stream.
     consumers = await stream.consumers()
     await stream.refresh()
     print(f"The copy has {copy.state['messages']} messages, and the cluster has {stream.state['messages']}.")
-    progress = Progress(Path(f"{stream.name}.progress"), stream.now)
-    if progress.entries:
-        later = await remaining_messages(copy, stream, progress)
-    else:
-        later, progress.fork = await later_messages(copy, stream)
+    progress = Progress(Path(f"{stream.name}.progress"), stream.now, is_preview=not arguments.publish)
+    comparison = await compare(copy, stream, progress, arguments)
+    missing, fork = comparison.missing, progress.fork
+    if fork.shared:
+        print(f"The last message that both have is {fork.shared}.")
+    elif missing:
+        print("No message is in both, so the whole copy counts as later. Consumers may have processed some of it.")
+    if comparison.recovered:
+        print(f"Earlier runs have published {len(comparison.recovered)} of the copy's messages.")
 
-    newest = await newest_by_subject(stream, later)
+    newest = await newest_by_subject(stream, missing)
     stream.revisions = {subject: it.sequence for subject, it in newest.items()}
-    directories = Path(SAVED_CONSUMERS.format(stream.name)).glob("*")
-    saved = {it.name: read_consumer(it, copy.state["last_seq"]) for it in directories}
-    if later and consumers and not saved and not stream.is_keyed():
+    saved = {it.name: read_consumer(it, copy.state["last_seq"]) for it in saved_consumers.glob("*")}
+    if missing and consumers and not saved and not stream.is_keyed():
         print("No consumers were loaded with the copy, so it doesn't show which messages were acknowledged.")
-    done = {it.sequence for it in later if is_acknowledged(it, saved, consumers)}
+    done = {it.sequence for it in missing if is_acknowledged(it, saved, consumers)}
     skips_done = arguments.skip_acknowledged or stream.config["retention"] != "limits"
-    verdicts = list(judge(stream, later, newest, progress, done if skips_done else set()))
+    verdicts = list(judge(stream, comparison, newest, progress, done if skips_done else set()))
+    verdicts, obstacles = leave_out_doubts(stream, comparison, fork, verdicts, arguments)
     plan = [(message, verdict) for message, verdict in verdicts if verdict in (PUBLISH, NO_ROLLUP)]
-    show(stream.name, verdicts, plan, is_resumed=bool(progress.entries))
-    if not plan:
-        print("There is nothing to publish.")
-        return
+    show(stream.name, verdicts, plan, fork)
     if not stream.is_keyed() and (repeated := sum(it.sequence in done for it, _ in plan)):
         print(f"The copy's consumers have acknowledged {repeated} of these. --skip-acknowledged leaves them out.")
+    furthest = max(comparison.recovered, default=0)
+    if overtaken := ranges((it.sequence for it, _ in plan if fork.shared < it.sequence < furthest), None):
+        print(f"Later messages are published already, so these will be out of order: {overtaken}.")
 
-    obstacles = list(stream_obstacles(stream, consumers))
-    examples = {message_obstacle(stream, consumers, it, verdict): it.sequence for it, verdict in reversed(plan)}
-    obstacles += [f"message {sequence} {obstacle}" for obstacle, sequence in examples.items() if obstacle]
-    if not arguments.allow_discard and (limit := await discards(stream, plan, newest)):
-        obstacles.append(f"it would delete its oldest messages to stay within {limit}. Raise that, or add --allow-discard")
+    obstacles += await find_obstacles(stream, consumers, plan, newest, arguments.allow_discard) if plan else []
     if obstacles:
         raise Stop("\n  ".join([f"cannot publish to {stream.name}:", *obstacles]))
-    if arguments.publish:
-        await publish(copy, stream, progress, plan)
-    else:
+    if not plan:
+        print("There is nothing to publish.")
+    elif not arguments.publish:
         print("Nothing was published. Add --publish to do that.")
+    else:
+        progress.record_plan(comparison.shared, verdicts)
+        await publish(copy, stream, progress, plan)
+        if overtaken:
+            raise Stop(f"{stream.name} is recovered, but tell its owners that these messages are out of order: {overtaken}")
 
 
 def cluster_options() -> Json:
@@ -716,7 +1035,8 @@ async def run(arguments: argparse.Namespace) -> None:
     # The replies in flight must stay below a server's max_pending, which is 64 MB by default.
     parallel = max(1, min(32, 2**25 // cluster.max_payload))
     copy = Stream(reader, arguments.stream, "the copy", parallel)
-    await recover(copy, Stream(cluster, arguments.stream, "the cluster", parallel), arguments)
+    stream = Stream(cluster, arguments.stream, "the cluster", parallel)
+    await recover(copy, stream, Path(SAVED_CONSUMERS.format(arguments.stream)), arguments)
     await cluster.close()
     await reader.close()
 
@@ -728,6 +1048,12 @@ def main() -> None:
     add("--publish", action="store_true", help="publish the messages, instead of only showing them")
     add("--skip-acknowledged", action="store_true", help="skip acknowledged messages under limits retention too")
     add("--allow-discard", action="store_true", help="let a full stream delete its oldest messages")
+    choices = ("publish", "skip")
+    add("--gaps", choices=choices, help="for messages that the cluster lacks before the last one that both have")
+    add("--repeats", choices=choices, help="for later messages that the cluster's consumers may have processed")
+    add("--unconfirmed", choices=choices, help="for messages that an interrupted run may have published")
+    add("--skip-unreadable", action="store_true", help="publish what is readable in a damaged copy")
+    add("--start", type=int, default=1, metavar="SEQUENCE", help="ignore earlier messages, to save time in a large stream")
     add("--copy", default="nats://127.0.0.1:4333", metavar="URL", help="the standalone server (%(default)s)")
     try:
         asyncio.run(run(parser.parse_args()))

@@ -6,6 +6,7 @@ The copies are loaded with the commands of `load-copy`. It needs the `nats` CLI,
 import asyncio
 import base64
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -166,7 +167,8 @@ async def check_stream(scene: Scene) -> None:
     stored = await scene.after("ORDERS", 1)
     expected = [b"new total", b"retried", b"pending", BINARY, LARGE, b"again", b"old total"]
     assert [it["data"] for it in stored] == expected, [it["subject"] for it in stored]
-    assert stored[3]["hdrs"] == HEADERS + b"Nats-Expected-Last-Sequence: 4\r\n\r\n", stored[3]
+    added = rb"Nats-Expected-Last-Sequence: 4\r\nMetawatch-Origin: ORDERS 5 4 [-0-9T:.]+Z\r\n\r\n"
+    assert re.fullmatch(re.escape(HEADERS) + added, stored[3]["hdrs"]), stored[3]
     assert b"Nats-Msg-Id: twice" in stored[4]["hdrs"]
 
 
@@ -195,7 +197,8 @@ async def check_queue(scene: Scene) -> None:
     await kill_after(100)
     await kill_after(await scene.last("JOBS") + 100)
     done = await scene.work("JOBS", await scene.last("JOBS"))
-    await scene.expect("JOBS", "--publish", True, "Earlier runs")
+    await scene.expect("JOBS", "--publish", False, "If nothing else has published since")
+    await scene.expect("JOBS", "--publish --unconfirmed skip", True, "Earlier runs")
     done += await scene.work("JOBS", await scene.last("JOBS") - len(done))
     assert done == [b"%d" % number for number in (4, *range(10, JOBS))], done
 
@@ -234,6 +237,9 @@ class Twins:
 
     async def split(self) -> None:
         await self.scene.restart("cp -a s1 s2")
+        await self.start()
+
+    async def start(self) -> None:
         await self.scene.servers.start("s2", is_standalone=True)
         await self.scene.servers.insist(f"nats --server {self.url} account info")
         self.copy = Application(await nats.connect(self.url), (), ())
@@ -336,8 +342,11 @@ async def check_replaced_between_runs(twins: Twins) -> None:
     await scene.app.insist(f"STREAM.DELETE.{name}")
     await scene.app.insist(f"STREAM.CREATE.{name}", config)
     await scene.put("$KV.REPLACED.key", b"new")
-    await twins.recover(name)
+    await scene.expect(name, f"--copy {twins.url} --publish", False, "the stream was replaced")
     await twins.expect(name, "key=new")
+    (scene.servers.folder / f"{name}.progress").unlink()
+    await twins.recover(name)
+    await twins.expect(name, "key=new", "same=shared")
 
 
 async def check_emptied(twins: Twins) -> None:

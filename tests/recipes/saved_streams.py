@@ -16,6 +16,7 @@ from recipes import Operator
 from servers import HOST, Failed, Servers, until
 
 SCRIPT = Path(__file__).resolve().parents[2] / "examples/deploy/republish.py"
+CHOICES = ("--gaps publish", "--repeats publish", "--skip-unreadable")
 
 
 async def message(application: Application, stream: str, **selector: object) -> dict[str, Any]:
@@ -73,10 +74,21 @@ async def later_subjects(operator: Operator, stream: str, saved: str) -> list[st
     return [json.loads(line.split()[2]) for line in (servers.folder / f"{stream}.preview").read_text().splitlines()]
 
 
+async def publish_with_choices(operator: Operator, command: str) -> str:
+    """Answers the script's questions as an operator does who prefers a repeated message to a lost one."""
+    has_succeeded, output = await operator.servers.attempt(command, "app")
+    if has_succeeded:
+        return output
+    if not (choices := " ".join(it for it in CHOICES if it in output)):
+        raise Failed(f"$ {command}\n{output}")
+    operator.notes.append(f"republish.py needed {choices}")
+    return await operator.servers.run(f"{command} {choices}", "app")
+
+
 async def publish_again(operator: Operator, stream: str, saved: str, is_backup: bool = False) -> int:
     """Runs the script, and returns how many messages it has published."""
     async with reader(operator.servers, stream, saved, is_backup):
-        output = await operator.servers.run(script(stream, "--publish"), "app")
+        output = await publish_with_choices(operator, script(stream, "--publish"))
     return sum(map(int, re.findall(r"(?m)^Published (\d+)", output)))
 
 

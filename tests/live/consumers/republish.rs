@@ -1,4 +1,4 @@
-//! Runs the test of `republish.py`, which needs the same client library as the Python pager.
+//! Runs the tests of `republish.py`, which need the same client library as the Python pager.
 
 use super::pagers;
 use crate::cluster::binary::nats_server;
@@ -7,7 +7,16 @@ use crate::support::skipped;
 
 #[test]
 fn republish_script_recovers_a_stream_a_queue_and_a_bucket() {
-    let Some(mut python) = pagers::recipe("republishing.py") else {
+    run("republishing.py");
+}
+
+#[test]
+fn republish_script_reports_gaps_repeats_and_reordering() {
+    run("republishing_doubts.py");
+}
+
+fn run(recipe: &str) {
+    let Some(mut python) = pagers::recipe(recipe) else {
         return skipped("republish.py, because nats-py or the nats CLI is missing");
     };
     let server = nats_server(tested_version().as_deref()).unwrap();
