@@ -70,6 +70,7 @@ pub(crate) enum CostKind {
     EmptiedByVersion,
     Interest,
     CannotTell,
+    LostWithDisk,
     Stopped,
     InterestIfConsumerAdded,
 }
@@ -149,6 +150,7 @@ impl ServerCost {
         };
         let lists = [
             (CostKind::Stopped, assets(stop.stopped())),
+            (CostKind::LostWithDisk, stop.only_on_disk.clone()),
             (CostKind::Emptied, assets(stop.emptied())),
             (CostKind::EmptiedByVersion, assets(stop.emptied_by_version())),
             (CostKind::Interest, stop.interest_at_risk.clone()),
@@ -192,6 +194,7 @@ impl Cost {
         );
         let (text, explain) = match kind {
             CostKind::Stopped => (format!("a failure stops {all}"), "scale"),
+            CostKind::LostWithDisk => (format!("a lost disk destroys {all}"), "scale"),
             CostKind::Emptied => (format!("a failure {}", describe_emptied(streams, consumers)), "scale"),
             CostKind::EmptiedByVersion => (format!("upgrade it, or a restart can empty {all}"), "restart"),
             CostKind::Interest => (format!("protect {interest} before a restart"), "interest"),

@@ -20,6 +20,8 @@ pub(crate) struct ServerStop {
     pub(crate) server: String,
     pub(crate) listing: Listing,
     pub(crate) decision: GateDecision,
+    /// The server's R1 streams with file storage, whose only copy is on its disk.
+    pub(crate) only_on_disk: Vec<AffectedAsset>,
     /// The server's interest streams that can lose messages in a restart.
     pub(crate) interest_at_risk: Vec<AffectedAsset>,
     /// Its other replicated interest streams, which can lose messages if they get a consumer while it is down.
@@ -48,15 +50,20 @@ impl GateEvidence {
             };
             let interest: Vec<_> =
                 snapshots.assets().filter(|it| it.is_interest && it.replicas.len() > 1).collect();
+            let r1_files: Vec<_> = snapshots.assets().filter(is_r1_file_stream).collect();
             for (stopping, decision) in self.alternatives(any, group).unwrap_or_default() {
                 let Some(&peer) = stopping.first() else { continue };
                 let [interest_at_risk, interest_if_consumer_added] =
                     interest_streams(&interest, peer, &decision, group, snapshots);
+                let only_on_disk = r1_files.iter().filter(|it| it.replicas.contains_key(&peer));
+                let only_on_disk =
+                    only_on_disk.map(|it| AffectedAsset::new(it.key, &snapshots.earlier.accounts, 1, 1));
                 servers.push(ServerStop {
                     group: group.key.clone(),
                     server: last.label_of(peer),
                     listing: listing(peer, group, snapshots),
                     decision,
+                    only_on_disk: only_on_disk.collect(),
                     interest_at_risk,
                     interest_if_consumer_added,
                 });
@@ -68,6 +75,7 @@ impl GateEvidence {
                     server,
                     listing: Listing::Listed,
                     decision: GateDecision { meta, doomed: vec![removed], ..GateDecision::default() },
+                    only_on_disk: Vec::new(),
                     interest_at_risk: Vec::new(),
                     interest_if_consumer_added: Vec::new(),
                 });
@@ -102,6 +110,10 @@ impl ServerStop {
         it.losses.contains(&RestartLoss::OnlyCopyInMemory)
             && (it.asset.replicas == 1 || self.decision.has_checked(EvidenceKind::Replicas))
     }
+}
+
+fn is_r1_file_stream(asset: &JudgedAsset<'_>) -> bool {
+    asset.key.consumer.is_none() && asset.replicas.len() == 1 && !asset.in_memory
 }
 
 fn listing(peer: PeerId, group: &GroupView, snapshots: &GroupSnapshots) -> Listing {

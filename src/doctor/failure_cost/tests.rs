@@ -61,6 +61,7 @@ fn names_each_cost_by_server() {
         on(&cost, "s1"),
         [
             (Stopped, "scale", "LOGS PAIR".to_owned()),
+            (LostWithDisk, "scale", "LOGS".to_owned()),
             (Emptied, "scale", "CACHE".to_owned()),
             (Interest, "interest", "EVENTS".to_owned()),
             mqtt.clone(),
@@ -72,6 +73,43 @@ fn names_each_cost_by_server() {
     assert_eq!(order, ["s1", "s3", "s4", "s2"]);
     assert!(cost.complete, "{cost:#?}");
     assert_eq!(DoctorReport::new(Vec::new(), Some(cost)).code, 0);
+}
+
+/// An R2 stream has another copy, and an empty R1 memory stream is stopped too, but has nothing on the disk.
+#[test]
+fn lost_disk_destroys_only_r1_file_streams() {
+    let mut cluster = mixed();
+    cluster.assets.insert("IDLE".to_owned(), vec![1]);
+    cluster.store(1, "IDLE", [0, 0, 0]);
+    let cost = cost_of(&cluster);
+    assert!(on(&cost, "s1").contains(&(Stopped, "scale", "IDLE LOGS PAIR".to_owned())), "{cost:#?}");
+    let text = text(&cost);
+    let rows: Vec<&str> = text.lines().filter(|row| row.contains("disk")).collect();
+    let [row] = rows[..] else { panic!("{text}") };
+    assert!(row.contains("a lost disk destroys 1 stream: APP/LOGS  ") && row.ends_with("scale"), "{text}");
+    assert!(serde_json::to_string(&cost).unwrap().contains(r#""kind":"lost_with_disk""#));
+}
+
+#[test]
+fn long_host_names_leave_room_for_a_stream() {
+    let mut cluster = FakeCluster::new(
+        3,
+        &[("INVOICES", &[1, 2]), ("RECEIPTS/worker", &[1, 2]), ("RECEIPTS", &[1, 2]), ("EVENTS", &[1, 2, 3])],
+    );
+    ["INVOICES", "RECEIPTS", "EVENTS"]
+        .iter()
+        .for_each(|it| cluster.change_all(it, "/config/storage", "file"));
+    cluster.change_all("EVENTS", "/config/retention", "interest");
+    let mut cost = cost_of(&cluster);
+    for length in 0..30 {
+        for (number, it) in cost.servers.iter_mut().enumerate() {
+            it.server = format!("{}{number}.example.com", "n".repeat(length));
+        }
+        cost.short_names = ShortNames::of(cost.servers.iter().map(|it| &it.server));
+        let text = text(&cost);
+        assert_eq!(["APP/INVOICES", "APP/EVENTS"].map(|name| text.matches(name).count()), [2, 3], "{text}");
+        assert!(text.lines().all(|it| width(it) <= 80), "{text}");
+    }
 }
 
 #[test]
@@ -136,9 +174,9 @@ fn old_versions_put_more_streams_at_risk() {
     cluster.change_all("EVENTS", "/config/retention", "interest");
     cluster.change_all("COPY", "/config/sources", json!([{"name": "EVENTS"}]));
     for (version, expected) in [
-        ("2.14.4", &[Stopped, EmptiedByVersion, Interest, Refused][..]),
-        ("2.14.5", &[Stopped, Interest]),
-        ("2.14.6", &[Stopped, InterestIfConsumerAdded]),
+        ("2.14.4", &[Stopped, LostWithDisk, EmptiedByVersion, Interest, Refused][..]),
+        ("2.14.5", &[Stopped, LostWithDisk, Interest]),
+        ("2.14.6", &[Stopped, LostWithDisk, InterestIfConsumerAdded]),
     ] {
         cluster.version = version;
         let kinds: Vec<CostKind> = on(&cost_of(&cluster), "s1").into_iter().map(|it| it.0).collect();

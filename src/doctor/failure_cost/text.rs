@@ -40,17 +40,24 @@ fn table(cost: &FailureCost, servers: &[&ServerCost], room: usize) -> Vec<String
     let cures = servers.iter().flat_map(|server| &server.costs).map(|it| width(&it.explain));
     let text_width = COLUMNS.saturating_sub(label_width + cures.max().unwrap_or(0) + 4);
     let padded = |text: &str, to: usize| format!("{text}{}", " ".repeat(to.saturating_sub(width(text))));
-    let (mut lines, mut shown) = (Vec::new(), 0);
-    for (server, label) in servers.iter().zip(&labels) {
+    let rows_of = |server: &ServerCost, label: &str, may_add_rows| {
         let mut rows = Vec::new();
         for own in &server.costs {
-            for (number, text) in describe(cost, own, text_width).iter().enumerate() {
+            for (number, text) in describe(cost, own, text_width, may_add_rows).iter().enumerate() {
                 let label = padded(if rows.is_empty() { label } else { "" }, label_width);
                 let cure = if number == 0 { own.explain.as_str() } else { "" };
                 rows.push(format!("{label}  {}  {cure}", padded(text, text_width)).trim_end().to_owned());
             }
         }
-        if shown > 0 && lines.len() + rows.len() >= room {
+        rows
+    };
+    let (mut lines, mut shown) = (Vec::new(), 0);
+    for (server, label) in servers.iter().zip(&labels) {
+        let fits = |rows: &Vec<String>| lines.len() + rows.len() < room;
+        // A server's costs matter more than the names of its streams.
+        let rows = Some(rows_of(server, label, true)).filter(fits);
+        let rows = rows.unwrap_or_else(|| rows_of(server, label, false));
+        if shown > 0 && !fits(&rows) {
             break;
         }
         lines.extend(rows);
@@ -74,29 +81,37 @@ fn label(cost: &FailureCost, ServerCost { server, group, .. }: &ServerCost) -> S
     if is_ambiguous { elided(&format!("{group}/{name}"), SERVER_WIDTH_MAX) } else { name }
 }
 
-/// Wraps the text of a cost, and fills its last row with the names of the first streams and consumers.
-fn describe(cost: &FailureCost, own: &Cost, columns: usize) -> Vec<String> {
+/// Wraps the text of a cost, and fills its last row with the names of the first streams and consumers. If none
+/// fits there, the names get a row of their own, provided that `may_add_row` is set.
+fn describe(cost: &FailureCost, own: &Cost, columns: usize, may_add_row: bool) -> Vec<String> {
     let mut rows = entry(&cost.short_names.apply(&own.text), columns);
     // A refusal has several reasons, and the names would seem to belong to the last one.
-    if let Some(last) = rows.last_mut().filter(|_| own.kind != CostKind::Refused) {
-        *last += &first_names(own, columns.saturating_sub(width(last)));
+    let has_names = own.kind != CostKind::Refused && !own.assets.is_empty();
+    let Some(last) = rows.last_mut().filter(|_| has_names) else { return rows };
+    let names = first_names(own, columns.saturating_sub(width(last) + width(": ")));
+    if !names.is_empty() {
+        *last += &format!(": {names}");
+    } else if may_add_row {
+        last.extend((width(last) < columns).then_some(':'));
+        rows.push(format!("  {}", first_names(own, columns.saturating_sub(2))));
     }
     rows
 }
 
-/// Returns `: APP/A, APP/B, …` with as many names as fit into `room`, which may be none.
+/// Returns `APP/A, APP/B, …` with as many names as fit into `room`, which may be none.
 fn first_names(cost: &Cost, room: usize) -> String {
     let mut names = String::new();
     let mut shown = 0;
     for asset in &cost.assets {
         let after = if shown + 1 < cost.assets.len() { width(", …") } else { 0 };
-        let left = room.saturating_sub(width(&names) + width(": ") + after);
+        let separator = if shown == 0 { "" } else { ", " };
+        let left = room.saturating_sub(width(&names) + width(separator) + after);
         let name = asset.to_string();
         let name = if shown == 0 && left >= ASSET_WIDTH_MIN { elided(&name, left) } else { name };
         if width(&name) > left {
             break;
         }
-        names += &format!("{} {name}", if shown == 0 { ':' } else { ',' });
+        names += &format!("{separator}{name}");
         shown += 1;
     }
     if (1..cost.assets.len()).contains(&shown) { names + ", …" } else { names }
