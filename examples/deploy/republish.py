@@ -4,7 +4,11 @@
 Read `metawatch explain late-restore` first, which says when to run it. It needs Python 3.15 or later:
 
   pip install 'nats-py[nkeys]==2.17.0'
-  NATS_URL=nats://host1:4222 NATS_USER=app NATS_PASSWORD=... python3 republish.py ORDERS
+  NATS_URL=nats://host1:4222 NATS_USER=app NATS_PASSWORD=... python3 republish.py --from DIRECTORY
+
+DIRECTORY is a saved store, a stream's directory, a backup, or a directory that has several of those. The script only
+reads it. It copies one stream at a time into the current directory, and reads that with a nats-server of its own, which
+should have your servers' version. Without --from, it reads one STREAM from a standalone server that you have started.
 
 Connect as a user in the stream's account, with NATS_URL and either NATS_USER and NATS_PASSWORD, or NATS_CREDS.
 For TLS, set NATS_CA, NATS_CERT and NATS_KEY as needed. The contexts of the nats CLI are not read.
@@ -27,14 +31,27 @@ import argparse
 import asyncio
 import base64
 import contextlib
+import itertools
 import json
 import os
 import re
+import secrets
+import shutil
+import signal
 import ssl
+import struct
 import sys
+import tempfile
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Iterator,
+    Sequence,
+)
 from dataclasses import astuple, dataclass, field
 from datetime import datetime
 from pathlib import Path
@@ -64,10 +81,22 @@ ORIGIN = "Metawatch-Origin"
 # A weighted mapping changes only some messages, so a few subjects are traced repeatedly, up to this many times in all.
 TRACES = 256
 TRACE_TIMEOUT = 5
+# A server recovers the whole stream before it accepts connections.
+START_TIMEOUT = 3600
+# A record in a block begins with its length and sequence, whose highest bits are flags.
+RECORD_START = struct.Struct("<IQ")
+MIN_RECORD_BYTES = 30
+HAS_HEADERS = 1 << 31
+ERASED = 1 << 63
+TOMBSTONE = 1 << 62
+COMPRESSED = b"cmp"
+CHUNK_BYTES = 128 * 1024
 # Where `metawatch explain load-copy` puts the copy's consumers.
 SAVED_CONSUMERS = "reader/jetstream/$G/streams/{}/saved-obs"
 SECONDS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "": 1, "m": 60, "h": 3600}
 BUSY = "something else publishes to the stream, such as a client or a source. Stop it, and run this again to resume"
+
+FAILED = "FAILED"
 
 PUBLISH = "publish"
 NO_ROLLUP = "publish without Nats-Rollup, which could delete newer messages"
@@ -242,6 +271,10 @@ class Stream:
         self.revisions: dict[str, int] = {}
         # Whether a subject mapping could not be ruled out.
         self.may_map = False
+        # For a copy, what cannot be read from it.
+        self.damage: list[str] = []
+        # For a copy that the script has loaded, the directories with the saved blocks and with the server's.
+        self.blocks: tuple[Path, Path] | None = None
 
     async def ask(self, api: str, **request: object) -> Json:
         try:
@@ -370,6 +403,40 @@ def is_acknowledged(message: Message, saved: dict[str, SavedConsumer], consumers
     )
 
 
+def read_block(path: Path) -> tuple[list[int], int]:
+    """Returns the sequences of a block's records with their flags, and how many bytes at its end are no record."""
+    data, offset, sequences = path.read_bytes(), 0, []
+    while not data.startswith(COMPRESSED) and offset + MIN_RECORD_BYTES <= len(data):
+        length, sequence = RECORD_START.unpack_from(data, offset)
+        length &= ~HAS_HEADERS
+        if not MIN_RECORD_BYTES <= length <= len(data) - offset:
+            break
+        sequences.append(sequence)
+        offset += length
+    return sequences, len(data) - offset
+
+
+def dropped_records(saved: Path, loaded: Path) -> tuple[set[int], list[str]]:
+    """Returns the undeleted sequences in the blocks that a server has shortened, and remarks on what has no sequence.
+
+    A server that rebuilds its index cuts off a block at the first damaged record, and reports that nowhere.
+    """
+    sizes, files = {it.name: it.stat().st_size for it in loaded.glob("*.blk")}, sorted(saved.glob("*.blk"))
+    if not (shortened := [it for it in files if sizes.get(it.name, 0) < it.stat().st_size]):
+        return set(), []
+    deleted = {it ^ TOMBSTONE for file in files for it in read_block(file)[0] if it & TOMBSTONE}
+    dropped, remarks = set[int](), []
+    for file in shortened:
+        sequences, rest = read_block(file)
+        dropped |= {it for it in sequences if it and not it & (ERASED | TOMBSTONE)}
+        if rest and sequences:
+            furthest = max(it & ~(ERASED | TOMBSTONE) for it in sequences)
+            remarks.append(f"{rest} bytes of {file.name} are unreadable, after message {furthest}")
+        elif rest:
+            remarks.append(f"the server has dropped all or part of {file.name}")
+    return dropped - deleted, remarks
+
+
 class Progress:
     """A journal with a line before and after each publish, so that only the last batch can be in doubt."""
 
@@ -384,6 +451,8 @@ class Progress:
         self.entries: dict[Identity, Json] = {}
         # What each run found in both the copy and the cluster, before publishing or consumers could remove it.
         self.comparisons: list[Json] = []
+        # The message that the script has written at each sequence of the cluster.
+        self.stored: dict[int, Identity] = {}
         self.fork = Fork(0, 0)
         try:
             self.remember([json.loads(line) for line in complete.splitlines()])
@@ -391,8 +460,15 @@ class Progress:
             raise Stop(f"{path} is damaged. To start from the beginning, move it away") from error
 
     def remember(self, entries: list[Json]) -> None:
-        self.comparisons += [it for it in entries if it["event"] == "compared"]
-        self.entries |= {(it["seq"], it["time"]): it for it in entries if it["event"] != "compared"}
+        for entry in entries:
+            if entry["event"] == "compared":
+                self.comparisons.append(entry)
+                continue
+            self.entries[entry["seq"], entry["time"]] = entry
+            if entry["event"] == "stored":
+                self.stored[entry["slot"]] = entry["seq"], entry["time"]
+            elif entry["event"] == "mapped":
+                del self.stored[entry["slot"]]
 
     def append(self, entries: list[Json]) -> None:
         common = {"at": int(self.clock()), "fork": astuple(self.fork)}
@@ -422,14 +498,10 @@ class Progress:
     def event(self, message: Message) -> str:
         return str(self.entries.get(message.identity, {}).get("event", ""))
 
-    def stored(self) -> dict[int, Identity]:
-        """Returns the message that the script has written at each sequence of the cluster."""
-        return {it["slot"]: identity for identity, it in self.entries.items() if it["event"] == "stored"}
-
 
 async def settle(copy: Stream, stream: Stream, progress: Progress, messages: list[Message], choice: str | None) -> None:
     """Finds out which of the messages without an acknowledgement were stored."""
-    last, stored = stream.state["last_seq"], progress.stored()
+    last, stored = stream.state["last_seq"], progress.stored
     outcomes: list[tuple[str, Message, int]] = []
     unconfirmed: list[int] = []
     for message in messages:
@@ -441,7 +513,10 @@ async def settle(copy: Stream, stream: Stream, progress: Progress, messages: lis
         elif found := await stream.get(has_data=True, seq=slot):
             # Even after a rejection, which an earlier attempt causes if it arrives late.
             original = await copy.get(has_data=True, seq=message.sequence)
-            is_stored = original is not None and content(found) == content(original)
+            # Another publisher's message can have the same content, but not the header that names its origin.
+            marked = [*(found.headers or []), origin_header(stream.name, message, slot)]
+            is_ours = found.origin(stream.name) == message.origin(stream.name) or wire_size(found, marked) > stream.max_size()
+            is_stored = is_ours and original is not None and content(found) == content(original)
         else:
             # The slot was consumed, and nothing shows whether this message or another publisher's had filled it.
             unconfirmed += [message.sequence] if event == "sending" else []
@@ -469,8 +544,6 @@ class Comparison:
     own: dict[int, Identity] = field(default_factory=dict)
     # The cluster's messages by sequence.
     held: dict[int, Message] = field(default_factory=dict)
-    # What cannot be read from the copy.
-    damage: list[str] = field(default_factory=list)
 
 
 async def read_copy(copy: Stream, start: int) -> tuple[list[Message], set[int]]:
@@ -489,8 +562,12 @@ async def read_copy(copy: Stream, start: int) -> tuple[list[Message], set[int]]:
         found = await copy.each(rest, lambda it: copy.get(seq=it))
         unreadable |= {sequence for sequence, it in zip(rest, found, strict=True) if not it}
         messages = sorted([*messages, *filter(None, found)], key=lambda it: it.sequence)
-        if details["messages"] < state["messages"] and not unreadable:
+        if details["messages"] < state["messages"] and not unreadable and not copy.blocks:
             raise Stop("messages have vanished from the copy while it was read")
+    if copy.blocks:
+        dropped, remarks = dropped_records(*copy.blocks)
+        unreadable |= dropped - {it.sequence for it in messages}
+        copy.damage += remarks
     return messages, {it for it in unreadable if it >= start}
 
 
@@ -511,7 +588,7 @@ def is_replaced(stream: Stream, progress: Progress, held: dict[int, Message], on
             return False
         return bool(seconds(found.time) > progress.entries[identity]["at"] + MAX_SKEW)
 
-    stored = progress.stored()
+    stored = progress.stored
     return (
         stream.state["last_seq"] < max([*stored, *(it.sequence for it in once_shared)], default=0)
         or any(is_overwritten(*it) for it in stored.items())
@@ -538,20 +615,20 @@ async def compare(copy: Stream, stream: Stream, progress: Progress, arguments: a
     await settle(copy, stream, progress, messages, arguments.unconfirmed)
 
     marked = {it.sequence: origin for it in held.values() if (origin := it.origin(stream.name)) != it.identity}
-    published = {(origin, held[slot].subject) for slot, origin in marked.items()}
-    result = Comparison(own=progress.stored() | marked, held=held)
+    present = {(it.origin(stream.name), it.subject) for it in held.values()}
+    result = Comparison(own=progress.stored | marked, held=held)
     last = stream.state["last_seq"], stream.state["last_ts"]
     for message in messages:
-        twin = held.get(message.sequence)
+        twin, is_journaled = held.get(message.sequence), progress.event(message) in ("stored", "duplicate")
         if message.sequence in seen or message.identity in (last, twin and twin.identity):
             result.shared.append(message)
-        elif progress.event(message) in ("stored", "duplicate") or (message.origin(stream.name), message.subject) in published:
+        elif is_journaled or (message.origin(stream.name), message.subject) in present:
             result.recovered.add(message.sequence)
         else:
             result.missing.append(message)
     # Damage to the copy does no harm where the cluster has the message.
     if unreadable := unreadable - {it for it in held if it <= progress.fork.shared}:
-        result.damage.append(f"these messages are unreadable: {ranges(unreadable, None)}")
+        copy.damage.append(f"these messages are unreadable: {ranges(unreadable, None)}")
     return result
 
 
@@ -601,7 +678,7 @@ def judge(
     stream: Stream, comparison: Comparison, newest: dict[str, Message], progress: Progress, done: set[int]
 ) -> Iterator[tuple[Message, str]]:
     """Decides what to do with each missing message. `done` has the sequences that were acknowledged."""
-    missing, state, fork = comparison.missing, stream.state, progress.fork
+    missing, own, state, fork = comparison.missing, comparison.own, stream.state, progress.fork
     revisions, max_age, now = Counter(it.subject for it in missing), stream.config.get("max_age", 0) / 1e9, stream.now()
     removed = removed_by_limits(stream, [it for it in missing if it.sequence <= fork.shared], comparison.held)
     last = state["last_seq"], state["last_ts"]
@@ -615,7 +692,7 @@ def judge(
             yield message, progress.entries[message.identity]["verdict"]
         elif message.header("Nats-Stream-Source") and stream.config.get("sources"):
             yield message, SOURCED
-        elif stream.is_keyed() and current and (skip := judge_key(message, current, comparison.own.get(current.sequence), fork)):
+        elif stream.is_keyed() and current and (skip := judge_key(message, current, own.get(current.sequence), fork)):
             yield message, skip
         elif is_too_old or (0 < ttl_of(message) < now - written and not replaces):
             yield message, EXPIRED
@@ -838,7 +915,7 @@ async def is_retried(stream: Stream, progress: Progress, message: Message, seque
 
     The copy can use an ID twice, further apart than the duplicate window, and the window outlasts a purge.
     """
-    if not sequence or sequence in progress.stored():
+    if not sequence or sequence in progress.stored:
         return False
     if found := await stream.get(has_data=True, seq=sequence):
         return (found.subject, found.data) == (message.subject, message.data)
@@ -925,11 +1002,6 @@ def leave_out_doubts(
             print("If a run in another directory has published some of these, consumers may have processed them.")
     skips = dict.fromkeys(gaps if arguments.gaps != "publish" else (), GAP)
     skips |= dict.fromkeys(repeats if arguments.repeats == "skip" else (), REPEAT)
-    for damage in comparison.damage:
-        if arguments.skip_unreadable:
-            print(f"The copy is damaged, and {damage}.")
-        else:
-            questions.append(f"the copy is damaged, and {damage}. Try another copy, or add --skip-unreadable")
     return [(it, skips.get(it.sequence, verdict)) for it, verdict in verdicts], questions
 
 
@@ -953,11 +1025,36 @@ async def find_obstacles(
     return obstacles
 
 
-async def recover(copy: Stream, stream: Stream, saved_consumers: Path, arguments: argparse.Namespace) -> None:
+@dataclass
+class Row:
+    """A stream's line in the table. A count is None if the script did not get that far."""
+
+    name: str
+    in_copy: int | None = None
+    in_cluster: int | None = None
+    to_publish: int | None = None
+    to_skip: int | None = None
+    result: str = FAILED
+    notes: list[str] = field(default_factory=list)
+
+
+def show_table(rows: list[Row]) -> None:
+    lines = [["STREAM", "COPY", "CLUSTER", "PUBLISH", "SKIP", "RESULT"]]
+    for row in rows:
+        counts = ("-" if it is None else str(it) for it in (row.in_copy, row.in_cluster, row.to_publish, row.to_skip))
+        lines.append([row.name, *counts, "; ".join([row.result, *row.notes])])
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    for name, *cells, result in lines:
+        print(name.ljust(widths[0]), *map(str.rjust, cells, widths[1:]), result, sep="  ")
+
+
+async def recover(copy: Stream, stream: Stream, saved_consumers: Path, arguments: argparse.Namespace, row: Row) -> None:
     await copy.refresh()
+    row.in_copy = copy.state["messages"]
     # In the other order, a consumer that receives a new message in between would seem to be ahead of the stream.
     consumers = await stream.consumers()
     await stream.refresh()
+    row.in_cluster = stream.state["messages"]
     print(f"The copy has {copy.state['messages']} messages, and the cluster has {stream.state['messages']}.")
     progress = Progress(Path(f"{stream.name}.progress"), stream.now, is_preview=not arguments.publish)
     comparison = await compare(copy, stream, progress, arguments)
@@ -978,8 +1075,19 @@ async def recover(copy: Stream, stream: Stream, saved_consumers: Path, arguments
     skips_done = arguments.skip_acknowledged or stream.config["retention"] != "limits"
     verdicts = list(judge(stream, comparison, newest, progress, done if skips_done else set()))
     verdicts, obstacles = leave_out_doubts(stream, comparison, fork, verdicts, arguments)
+    for damage in copy.damage:
+        if arguments.skip_unreadable:
+            print(f"The copy is damaged, and {damage}.")
+            row.notes = ["the copy is damaged"]
+        else:
+            obstacles.append(f"the copy is damaged, and {damage}. Try another copy, or add --skip-unreadable")
     plan = [(message, verdict) for message, verdict in verdicts if verdict in (PUBLISH, NO_ROLLUP)]
     show(stream.name, verdicts, plan, fork)
+    row.to_publish, row.to_skip = len(plan), len(verdicts) - len(plan)
+    if plan and not fork.shared and not stream.is_keyed():
+        row.notes.append("consumers may get messages again")
+    if doubtful := sum(verdict == DOUBTFUL for _, verdict in verdicts):
+        row.notes.append(f"compare {doubtful} values in {stream.name}.preview")
     if not stream.is_keyed() and (repeated := sum(it.sequence in done for it, _ in plan)):
         print(f"The copy's consumers have acknowledged {repeated} of these. --skip-acknowledged leaves them out.")
     furthest = max(comparison.recovered, default=0)
@@ -988,16 +1096,20 @@ async def recover(copy: Stream, stream: Stream, saved_consumers: Path, arguments
 
     obstacles += await find_obstacles(stream, consumers, plan, newest, arguments.allow_discard) if plan else []
     if obstacles:
+        row.notes[:0] = dict.fromkeys(f"see {it}" for it in re.findall(r"add (--[a-z-]+)", "\n".join(obstacles)))
         raise Stop("\n  ".join([f"cannot publish to {stream.name}:", *obstacles]))
     if not plan:
         print("There is nothing to publish.")
+        row.result = "nothing to publish"
     elif not arguments.publish:
         print("Nothing was published. Add --publish to do that.")
+        row.result = "ready"
     else:
         progress.record_plan(comparison.shared, verdicts)
-        await publish(copy, stream, progress, plan)
+        published = await publish(copy, stream, progress, plan)
         if overtaken:
             raise Stop(f"{stream.name} is recovered, but tell its owners that these messages are out of order: {overtaken}")
+        row.result = f"published {published}"
 
 
 def cluster_options() -> Json:
@@ -1027,24 +1139,218 @@ async def connect(place: str, options: Json) -> Client:
         raise Stop(f"cannot connect to {place} ({error})") from error
 
 
+@dataclass
+class SavedStream:
+    name: str
+    directory: Path
+    # None if the path doesn't show it.
+    account: str | None
+    # The contents of backup.json, if this is a backup.
+    backup: Json | None
+
+
+def read_saved_stream(directory: Path) -> SavedStream:
+    account = directory.parents[1].name if directory.parent.name == "streams" else None
+    if (file := directory / "backup.json").exists():
+        try:
+            backup = json.loads(file.read_bytes())
+            return SavedStream(str(backup["config"]["name"]), directory, None, backup)
+        except (ValueError, KeyError, TypeError) as error:
+            raise Stop(f"{file} is damaged") from error
+    name = directory.name
+    # The blocks' checksums depend on the stream's name, and the directory may have been renamed.
+    with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
+        name = str(json.loads((directory / "meta.inf").read_bytes())["name"])
+    return SavedStream(name, directory, account, None)
+
+
+def find_saved_streams(directory: Path) -> Iterator[SavedStream]:
+    """Raises an error for a directory that it cannot list, which could hold streams."""
+    entries = {it.name: it for it in directory.iterdir()}
+    # A Raft log has the same layout as a stream.
+    if directory.name in ("_js_", "lost+found") or entries.keys() & {"peers.idx", "tav.idx"}:
+        return
+    is_in_store = directory.parent.name == "streams" and not directory.name.startswith(".")
+    if is_in_store or entries.keys() & {"backup.json", "meta.inf", "msgs"}:
+        yield read_saved_stream(directory)
+        return
+    for _, entry in sorted(entries.items()):
+        if entry.is_dir():
+            yield from find_saved_streams(entry)
+
+
+async def account_of(cluster: Client) -> str:
+    try:
+        return str(json.loads((await cluster.request("$SYS.REQ.USER.INFO", b"", 5)).data)["data"]["account"])
+    except (nats.errors.Error, ValueError, KeyError) as error:
+        raise Stop("the cluster doesn't tell this user's account, so name its directory with --account") from error
+
+
+async def select_streams(cluster: Client, arguments: argparse.Namespace) -> list[SavedStream]:
+    directory = arguments.directory.resolve()
+    if not directory.is_dir():
+        raise Stop(f"{directory} is not a directory. If it is an archive, unpack it first")
+    if Path.cwd().is_relative_to(directory):
+        raise Stop(f"this writes files to the current directory, so run it outside {directory}")
+    found = list(find_saved_streams(directory))
+    if accounts := {it.account for it in found if it.account}:
+        account = arguments.account or await account_of(cluster)
+        if account not in accounts:
+            raise Stop(
+                f"{directory} has no streams of the account {account}, only of {', '.join(sorted(accounts))}."
+                " Connect as a user of that account, or add --account if it has another name now"
+            )
+        if others := sorted(accounts - {account}):
+            print(f"This covers the account {account}. Run it again as a user of each of: {', '.join(others)}.")
+        found = [it for it in found if it.account in (account, None)]
+    if absent := set(arguments.streams) - {it.name for it in found}:
+        raise Stop(f"{directory} has no stream {', '.join(sorted(absent))}")
+    found = [it for it in found if it.name in arguments.streams or not arguments.streams]
+    if not found:
+        raise Stop(f"{directory} has no stream and no backup")
+    for name, count in Counter(it.name for it in found).items():
+        if count > 1:
+            places = ", ".join(str(it.directory) for it in found if it.name == name)
+            raise Stop(f"there are several copies of {name}, so take one at a time, the newest first: {places}")
+    if not all(it.account for it in found):
+        print("The copy doesn't show its account, so make sure that you have connected to the right one.")
+    return found
+
+
+@contextlib.asynccontextmanager
+async def standalone_server(binary: str, directory: Path) -> AsyncIterator[Client]:
+    """Runs a server on the store in this directory. Its token keeps the machine's other users out."""
+    token, log = secrets.token_hex(), directory / "log"
+    settings = {"listen": "127.0.0.1:-1", "ports_file_dir": ".", "max_payload": 2**26, "authorization": {"token": token}}
+    # The default limit is a share of the free space, which the copy has already used. A sync would compact blocks.
+    jetstream = {"store_dir": ".", "max_file_store": 2**60, "sync_interval": "1000h"}
+    (directory / "conf").write_text(json.dumps(settings | {"jetstream": jetstream}))
+    with log.open("w") as output:
+        server = await asyncio.create_subprocess_exec(binary, "-c", "conf", cwd=directory, stdout=output, stderr=output)
+    try:
+        deadline, urls = time.monotonic() + START_TIMEOUT, list[str]()
+        while not urls:
+            if server.returncode is not None or time.monotonic() > deadline:
+                raise Stop("\n  ".join([f"{binary} did not start:", *log.read_text().splitlines()[-5:]]))
+            await asyncio.sleep(0.02)
+            TICKER.show("waiting for the standalone server")
+            with contextlib.suppress(StopIteration, ValueError):
+                urls = json.loads(next(directory.glob(f"*_{server.pid}.ports")).read_bytes())["nats"]
+        client = await connect("the standalone server", {"servers": urls, "token": token})
+        try:
+            yield client
+        finally:
+            await client.close()
+    finally:
+        if server.returncode is None:
+            server.kill()
+        await server.wait()
+
+
+async def restore_backup(copy: Stream, saved: SavedStream, backup: Json) -> None:
+    """Restores it without its limits, retention and sources, which would change its messages."""
+    archives = [it for name in ("stream.arc.s2", "stream.tar.s2") if (it := saved.directory / name).exists()]
+    if not archives:
+        raise Stop(f"{saved.directory} has no archive beside backup.json")
+    config = {"name": saved.name, "storage": "file", "subjects": backup["config"].get("subjects") or ["unused"]}
+    subject = (await copy.ask("STREAM.RESTORE", config=config, state=backup.get("state", {})))["deliver_subject"]
+    with archives[0].open("rb") as archive:
+        # An empty chunk ends the upload.
+        for chunk in itertools.chain(iter(lambda: archive.read(CHUNK_BYTES), b""), [b""]):
+            reply = (await copy.client.request(subject, chunk, TIMEOUT if chunk else START_TIMEOUT)).data
+            if reply and (not reply.startswith(b"{") or "error" in json.loads(reply)):
+                reason = json.loads(reply)["error"]["description"] if reply.startswith(b"{") else reply.decode()
+                raise Stop(f"cannot load the backup ({reason}). One with replicated consumers needs --no-consumers")
+    await copy.refresh()
+    # A restore leaves out the messages whose TTL has passed.
+    shortfall = backup.get("state", {}).get("messages", 0) - copy.state["messages"]
+    if shortfall > 0 and not backup["config"].get("allow_msg_ttl"):
+        copy.damage.append(f"it has {shortfall} messages fewer than backup.json says")
+
+
+@contextlib.asynccontextmanager
+async def load(saved: SavedStream, binary: str, parallel: int) -> AsyncIterator[Stream]:
+    """Serves a second copy of the messages, because a server repairs, expires and deletes what it loads."""
+    if (saved.directory / "meta.key").exists():
+        raise Stop("the store is encrypted. Load it as `metawatch explain load-copy` says, and use --copy")
+    with tempfile.TemporaryDirectory(prefix="republish-", dir=Path.cwd()) as scratch:
+        directory = Path(scratch)
+        blocks = directory / "jetstream/$G/streams" / saved.name / "msgs"
+        if not saved.backup:
+            # A standalone server refuses a replicated stream's settings, so the blocks go into a new, plain stream.
+            async with standalone_server(binary, directory) as client:
+                await Stream(client, saved.name, "the copy", parallel).ask("STREAM.CREATE", name=saved.name)
+            shutil.rmtree(blocks)
+            blocks.mkdir()
+            for file in (saved.directory / "msgs").iterdir():
+                await asyncio.to_thread(shutil.copyfile, file, blocks / file.name)
+        async with standalone_server(binary, directory) as client:
+            copy = Stream(client, saved.name, "the copy", parallel)
+            if saved.backup:
+                await restore_backup(copy, saved, saved.backup)
+            else:
+                copy.blocks = saved.directory / "msgs", blocks
+            yield copy
+
+
+def check_name(name: str) -> None:
+    if not re.fullmatch(r"[^\s.*>/\\]+", name):
+        raise Stop(f"{name!r} is not the name of a stream. That of a bucket is KV_BUCKET")
+
+
+async def recover_directory(cluster: Client, parallel: int, arguments: argparse.Namespace) -> None:
+    """A stream that fails doesn't hold up the others."""
+    if not (binary := shutil.which(arguments.nats_server)):
+        raise Stop(f"cannot find {arguments.nats_server}. Install your servers' version, or name it with --nats-server")
+    rows = []
+    for saved in await select_streams(cluster, arguments):
+        print(f"\n{saved.name}, from {saved.directory}")
+        rows.append(row := Row(saved.name))
+        try:
+            check_name(saved.name)
+            async with load(saved, os.path.abspath(binary), parallel) as copy:
+                ours, theirs = copy.client.connected_server_version, cluster.connected_server_version
+                if (ours.major, ours.minor) < (theirs.major, theirs.minor):
+                    raise Stop(f"{binary} is older than the cluster, and could misread the copy. See --nats-server")
+                stream = Stream(cluster, saved.name, "the cluster", parallel)
+                await recover(copy, stream, saved.directory / "obs", arguments, row)
+        except (Stop, OSError, nats.errors.Error) as error:
+            print(f"FAILED: {error}")
+    print()
+    show_table(rows)
+    if failed := [it.name for it in rows if it.result == FAILED]:
+        raise Stop(f"the reasons are above for these streams: {', '.join(failed)}")
+
+
 async def run(arguments: argparse.Namespace) -> None:
-    if not re.fullmatch(r"[^\s.*>/\\]+", arguments.stream):
-        raise Stop(f"{arguments.stream!r} is not the name of a stream. That of a bucket is KV_BUCKET")
+    # As after Ctrl-C, the standalone server must stop and the second copy must go.
+    if (task := asyncio.current_task()) and os.name == "posix":
+        for number in (signal.SIGTERM, signal.SIGHUP):
+            if signal.getsignal(number) != signal.SIG_IGN:
+                asyncio.get_running_loop().add_signal_handler(number, task.cancel)
+    for name in arguments.streams:
+        check_name(name)
     cluster = await connect("the cluster", cluster_options())
-    reader = await connect("the standalone server", {"servers": [arguments.copy]})
     # The replies in flight must stay below a server's max_pending, which is 64 MB by default.
     parallel = max(1, min(32, 2**25 // cluster.max_payload))
-    copy = Stream(reader, arguments.stream, "the copy", parallel)
-    stream = Stream(cluster, arguments.stream, "the cluster", parallel)
-    await recover(copy, stream, Path(SAVED_CONSUMERS.format(arguments.stream)), arguments)
+    if arguments.directory:
+        await recover_directory(cluster, parallel, arguments)
+    else:
+        [name] = arguments.streams
+        reader = await connect("the standalone server", {"servers": [arguments.copy]})
+        copy, stream = Stream(reader, name, "the copy", parallel), Stream(cluster, name, "the cluster", parallel)
+        await recover(copy, stream, Path(SAVED_CONSUMERS.format(name)), arguments, Row(name))
+        await reader.close()
     await cluster.close()
-    await reader.close()
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
-    add("stream", metavar="STREAM", help="the stream's name, which is KV_BUCKET for a bucket")
+    add("streams", nargs="*", metavar="STREAM", help="only these streams. A bucket's stream is KV_BUCKET")
+    source = parser.add_mutually_exclusive_group().add_argument
+    source("--from", dest="directory", type=Path, metavar="DIRECTORY", help="a saved store or a backup")
+    source("--copy", default="nats://127.0.0.1:4333", metavar="URL", help="your own standalone server (%(default)s)")
     add("--publish", action="store_true", help="publish the messages, instead of only showing them")
     add("--skip-acknowledged", action="store_true", help="skip acknowledged messages under limits retention too")
     add("--allow-discard", action="store_true", help="let a full stream delete its oldest messages")
@@ -1054,12 +1360,18 @@ def main() -> None:
     add("--unconfirmed", choices=choices, help="for messages that an interrupted run may have published")
     add("--skip-unreadable", action="store_true", help="publish what is readable in a damaged copy")
     add("--start", type=int, default=1, metavar="SEQUENCE", help="ignore earlier messages, to save time in a large stream")
-    add("--copy", default="nats://127.0.0.1:4333", metavar="URL", help="the standalone server (%(default)s)")
+    add("--account", help="the account's directory in the store, if it is not that of the user's account")
+    add("--nats-server", default="nats-server", metavar="PATH", help="the server that reads DIRECTORY (%(default)s)")
+    arguments = parser.parse_intermixed_args()
+    if len(arguments.streams) != 1 and not arguments.directory:
+        parser.error("give either --from DIRECTORY or one STREAM")
+    if len(arguments.streams) != 1 and arguments.start > 1:
+        parser.error("--start needs one STREAM")
     try:
-        asyncio.run(run(parser.parse_args()))
+        asyncio.run(run(arguments))
     except (Stop, OSError, nats.errors.Error) as error:
         sys.exit(f"{parser.prog}: {error}")
-    except KeyboardInterrupt:
+    except (KeyboardInterrupt, asyncio.CancelledError):
         sys.exit(f"{parser.prog}: interrupted. Run this again to resume")
 
 

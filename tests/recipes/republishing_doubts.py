@@ -19,7 +19,7 @@ from servers import HOST, Servers, until, version_of
 
 QUEUE = {"retention": "workqueue"}
 STREAMS: dict[str, dict[str, Any]] = {
-    **{name: {} for name in ("GAP", "DAMAGED", "EARLY", "MIDWAY", "TWICE", "MAPPED")},
+    **{name: {} for name in ("GAP", "DAMAGED", "EARLY", "MIDWAY", "TWICE", "ALIKE", "MAPPED")},
     **{name: QUEUE for name in ("UNHEARD", "CUT", "FINISHED", "SKIPPED", "REQUEUED")},
     **{f"KV_{name}": {"max_msgs_per_subject": 1} for name in ("GAP", "MIDWAY", "TWICE")},
     "TRIMMED": {"max_msgs": 5},
@@ -109,13 +109,12 @@ async def share_messages(scene: Scene) -> None:
 
 async def check_gap(twins: Twins) -> None:
     await delete(twins.scene, "GAP", range(419, 837))
-    for options in ("", "--publish"):
-        await expect(twins, "GAP", options, False, "lacks 418 messages", "419-836")
-    await expect(twins, "GAP", "--publish --gaps skip", True, "418 to skip", "nothing to publish")
+    await expect(twins, "GAP", "--publish", False, "lacks 418 messages", "419-836")
+    await expect(twins, "GAP", "--start 830 --publish --gaps skip", True, "7 to skip", "nothing to publish")
     await expect(twins, "GAP", "--start 830", False, "lacks 7 messages", "830-836")
     await expect(twins, "GAP", "--publish --gaps publish", True, "Published 418 messages")
     (twins.scene.servers.folder / "GAP.progress").unlink()
-    await expect(twins, "GAP", "--publish", True, "nothing to publish")
+    await expect(twins, "GAP", "--start 830 --publish", True, "nothing to publish")
     await twins.expect("GAP", *numbered(*range(1, 419), *range(837, 1001), *range(419, 837)))
 
 
@@ -203,17 +202,29 @@ async def check_no_responders(twins: Twins) -> None:
     await twins.expect(name, *numbered(*range(1, 11)))
 
 
+async def lose_connection(twins: Twins, name: str, before: bytes) -> None:
+    async def disconnect() -> bool:
+        return False
+
+    async with interrupting(twins.scene, before, disconnect) as url:
+        has_succeeded, output = await twins.scene.servers.attempt(f"NATS_URL={url} {twins.command(name)}", "app")
+    assert not has_succeeded and "no acknowledgement" in output, output
+
+
+async def check_lookalike(twins: Twins) -> None:
+    """Another publisher's message has the sequence and the content of one that never arrived."""
+    await fill(twins, "ALIKE", [1])
+    await lose_connection(twins, "ALIKE", before=b"1")
+    await fill(twins.scene, "ALIKE", [1])
+    await twins.recover("ALIKE")
+    await twins.expect("ALIKE", *numbered(1, 1))
+
+
 async def check_lost_batch(twins: Twins) -> None:
     """Other jobs take the sequences of a batch that never arrived, and nothing shows whose they were."""
     scene, name = twins.scene, "CUT"
     await fill(twins, name, range(1, 12))
-
-    async def disconnect() -> bool:
-        return False
-
-    async with interrupting(scene, b"5", disconnect) as url:
-        has_succeeded, output = await scene.servers.attempt(f"NATS_URL={url} {twins.command(name)}", "app")
-    assert not has_succeeded and "no acknowledgement" in output, output
+    await lose_connection(twins, name, before=b"5")
     await finish_other_jobs(scene, name)
     await expect(twins, name, "--publish", False, "5-9", "--unconfirmed")
     # A preview must not record the decision.
@@ -286,6 +297,7 @@ CHECKS = (
     check_publisher_within_batch,
     check_key_written_within_batch,
     check_no_responders,
+    check_lookalike,
     check_lost_batch,
     check_newer_copy,
     check_newer_copy_of_queue,

@@ -58,10 +58,19 @@ async def reader(servers: Servers, stream: str, saved: str, is_backup: bool = Fa
         await servers.attempt('kill -KILL "$(cat reader.pid)"; sleep 0.5; rm -rf reader')
 
 
-def script(stream: str, options: str = "") -> str:
+def command_line(arguments: str) -> str:
     # The commands run in an environment of their own, which could lack the path to nats-py.
     python = f"env PYTHONPATH={shlex.quote(str(Path(nats.__file__).parents[1]))} {shlex.quote(sys.executable)}"
-    return f"{python} {shlex.quote(str(SCRIPT))} {stream} --copy nats://{HOST}:4333 {options}"
+    return f"{python} {shlex.quote(str(SCRIPT))} {arguments}"
+
+
+def script(stream: str, options: str = "") -> str:
+    """Returns the command that reads a stream from `reader`."""
+    return command_line(f"{stream} --copy nats://{HOST}:4333 {options}")
+
+
+def script_on(servers: Servers, directory: str, options: str = "") -> str:
+    return command_line(f"--from {shlex.quote(directory)} --nats-server {shlex.quote(str(servers.binary))} {options}")
 
 
 async def later_subjects(operator: Operator, stream: str, saved: str) -> list[str]:

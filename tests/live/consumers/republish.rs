@@ -15,6 +15,11 @@ fn republish_script_reports_gaps_repeats_and_reordering() {
     run("republishing_doubts.py");
 }
 
+#[test]
+fn republish_script_reads_stores_and_backups() {
+    run("republishing_stores.py");
+}
+
 fn run(recipe: &str) {
     let Some(mut python) = pagers::recipe(recipe) else {
         return skipped("republish.py, because nats-py or the nats CLI is missing");
