@@ -358,6 +358,8 @@ async def check_emptied(twins: Twins) -> None:
     await twins.expect("KV_EMPTIED", "late=new", "skewed=new", "lost=copy")
     twins.expect_preview("KV_EMPTIED", "late", "skip, because the key was written or deleted later")
     twins.expect_preview("KV_EMPTIED", "skewed", DOUBTFUL)
+    values = twins.scene.servers.folder / "KV_EMPTIED.values"
+    assert {it.name: it.read_bytes() for it in values.iterdir()} == {"2": b"copy"}
 
 
 async def check_restored(twins: Twins) -> None:

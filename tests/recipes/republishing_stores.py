@@ -1,20 +1,19 @@
 """Tests `republish.py --from` on a store and on backups of a cluster: republishing_stores.py NATS_SERVER"""
 
 import asyncio
+import contextlib
 import json
 import shutil
 import signal
 import sys
 import tempfile
-from functools import partial
 from pathlib import Path
 from typing import Any
 
-import nats
 from application import Application, connect
 from republishing import Scene
 from saved_streams import script_on
-from servers import Servers, until
+from servers import Failed, Servers, until
 
 NAMES = ("s1", "s2", "s3")
 SAVED = "saved/jetstream/APP/streams"
@@ -48,11 +47,32 @@ async def expect(scene: Scene, directory: str, options: str, succeeds: bool, *te
     assert not list(scene.servers.folder.glob("republish-*")), "the second copy is still there"
 
 
+async def destroy_cluster(scene: Scene) -> None:
+    await scene.app.close()
+    await scene.servers.close()
+    await scene.servers.run(f"rm -r {' '.join(NAMES)}")
+
+
+async def form_cluster(scene: Scene) -> None:
+    """A new group on 2.10 can leave a server out, so this starts afresh until an R3 stream finds its servers."""
+    servers = scene.servers
+
+    async def has_stream() -> bool:
+        return bool(await scene.app.ask("STREAM.CREATE.GONE", {"name": "GONE", "num_replicas": 3, **STREAMS["GONE"]}))
+
+    for _ in range(4):
+        for name in NAMES:
+            await servers.start(name)
+        scene.app = Application(await connect(servers, "app"), (), ())
+        with contextlib.suppress(Failed):
+            return await until("the cluster has formed", has_stream, 30)
+        await destroy_cluster(scene)
+    raise Failed("the cluster does not form")
+
+
 async def lose_streams(scene: Scene) -> None:
     servers = scene.servers
-    for name in NAMES:
-        await servers.start(name)
-    scene.app = Application(await connect(servers, "app"), (), ())
+    await form_cluster(scene)
     for name in STREAMS:
         await create(scene, name)
     await scene.add_consumer("JOBS")
@@ -63,28 +83,23 @@ async def lose_streams(scene: Scene) -> None:
     for name in ("JOBS", "ORDERS"):
         await servers.run(f"nats backup stream {name} backups/{name.lower()} --no-consumers", "app")
 
-    async def s3_holds(expected: dict[str, int]) -> bool:
-        try:
-            reply = await admin.request("$SYS.REQ.SERVER.PING.JSZ", b'{"streams":true,"server_name":"s3"}', 2)
-        except nats.errors.TimeoutError:
-            return False
-        accounts = json.loads(reply.data).get("data", {}).get("account_details", [])
-        streams = [it for account in accounts for it in account.get("stream_detail", [])]
-        return {it["name"]: it["state"]["messages"] for it in streams} == expected
+    async def has_replicated() -> bool:
+        reply = await admin.request("$SYS.REQ.SERVER.PING.JSZ", b'{"streams":true,"server_name":"s3"}', 60)
+        accounts = json.loads(reply.data)["data"]["account_details"]
+        counts = {it["name"]: it["state"]["messages"] for each in accounts for it in each.get("stream_detail", [])}
+        return counts == {"GONE": 5, "JOBS": 3, "KV_B": 2, "ORDERS": 5}
 
     admin = await connect(servers, "admin")
-    await until("s3 has every message", partial(s3_holds, {"GONE": 5, "JOBS": 3, "KV_B": 2, "ORDERS": 5}))
+    await until("s3 has every message", has_replicated)
+    await admin.close()
     await servers.stop("s3", signal.SIGINT)
     other = "saved/jetstream/OTHER/streams"
     await servers.run(f"cp -a s3 saved && mkdir -p {other} && cp -a {SAVED}/ORDERS {other}")
-    await servers.start("s3")
+    await destroy_cluster(scene)
+    await form_cluster(scene)
     for name in STREAMS:
-        await scene.app.insist(f"STREAM.DELETE.{name}")
-    await create(scene, "ORDERS")
-    await until("s3 has caught up", partial(s3_holds, {"ORDERS": 0}))
-    await admin.close()
-    for name in ("JOBS", "KV_B"):
         await create(scene, name)
+    await scene.app.insist("STREAM.DELETE.GONE")
 
 
 async def check_store(scene: Scene) -> None:

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import re
 import shlex
 import sys
@@ -15,7 +16,8 @@ from manual import block
 from recipes import Operator
 from servers import HOST, Failed, Servers, until
 
-SCRIPT = Path(__file__).resolve().parents[2] / "examples/deploy/republish.py"
+# Python can run the directory of the modules too. The `live` tests name the file that `metawatch example` prints.
+SCRIPT = Path(os.environ.get("REPUBLISH_SCRIPT") or Path(__file__).resolve().parents[2] / "examples/republish")
 CHOICES = ("--gaps publish", "--repeats publish", "--skip-unreadable")
 
 
@@ -61,7 +63,7 @@ async def reader(servers: Servers, stream: str, saved: str, is_backup: bool = Fa
 def command_line(arguments: str) -> str:
     # The commands run in an environment of their own, which could lack the path to nats-py.
     python = f"env PYTHONPATH={shlex.quote(str(Path(nats.__file__).parents[1]))} {shlex.quote(sys.executable)}"
-    return f"{python} {shlex.quote(str(SCRIPT))} {arguments}"
+    return f"{python} -B {shlex.quote(str(SCRIPT))} {arguments}"
 
 
 def script(stream: str, options: str = "") -> str:

@@ -20,17 +20,22 @@ pub(crate) struct ExampleArgs {
 struct Example {
     name: &'static str,
     about: &'static str,
-    text: &'static str,
+    text: fn() -> String,
 }
 
-macro_rules! examples {
-    ($($dir:literal { $($name:literal: $about:literal,)* })*) => {
-        &[$($(Example {
-            name: $name,
-            about: $about,
-            text: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/", $dir, "/", $name)),
-        },)*)*]
+macro_rules! file_text {
+    ($dir:literal, $($name:literal),*) => {
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/", $dir, "/", $($name),*))
     };
+}
+
+/// An example is the file of its name, unless a function builds it.
+macro_rules! examples {
+    ($($dir:literal { $($name:literal: $about:literal $(=> $build:ident)?,)* })*) => {
+        &[$($(Example { name: $name, about: $about, text: examples!(@text $dir, $name $(, $build)?) },)*)*]
+    };
+    (@text $dir:literal, $name:literal) => { || file_text!($dir, $name).to_owned() };
+    (@text $dir:literal, $name:literal, $build:ident) => { $build };
 }
 
 const EXAMPLES: &[Example] = examples! {
@@ -50,7 +55,7 @@ const EXAMPLES: &[Example] = examples! {
         "stream-last.json": "a stream with the last state of each alert",
         "rolling-restart.sh": "a rolling restart that waits for ok-to-stop",
         "restore-streams.sh": "restores streams after the meta log was deleted",
-        "republish.py": "publishes messages again from a copy of a stream",
+        "republish.py": "publishes messages again from a saved store or a backup" => republish_script,
         "Containerfile": "a container image for metawatch",
         "kubernetes/nats-values.yaml": "sidecars for the NATS Helm chart",
         "kubernetes/deployment.yaml": "a StatefulSet of two watchers",
@@ -71,9 +76,41 @@ const EXAMPLES: &[Example] = examples! {
     }
 };
 
+macro_rules! republish_modules {
+    ($($name:literal)*) => { &[$(($name, file_text!("republish", $name, ".py"))),*] };
+}
+
+/// The name and source of each module of `republish.py`. A module only imports from those before it.
+const REPUBLISH_MODULES: &[(&str, &str)] = republish_modules! {
+    "basics" "messages" "streams" "store_files" "loading" "journal" "comparing" "judging" "obstacles"
+    "publishing" "reporting"
+};
+
+/// Joins the modules of `republish.py` into one file, without their imports from each other.
+fn republish_script() -> String {
+    const DOCSTRING_END: &str = "\n\"\"\"\n";
+    let main = file_text!("republish", "__main__.py");
+    // The main module's docstring is the script's help, so it must stay at the top.
+    let (help, code) = main.split_at(main.find(DOCSTRING_END).map_or(0, |at| at + DOCSTRING_END.len()));
+    let mut script = help.to_owned();
+    for (name, source) in REPUBLISH_MODULES.iter().chain(&[("main", code)]) {
+        script.extend(["\n\n# ---- ", name, " ----\n"]);
+        let mut lines = source.split_inclusive('\n');
+        while let Some(line) = lines.next() {
+            let imported = line.strip_prefix("from ").and_then(|rest| rest.split(' ').next());
+            if !REPUBLISH_MODULES.iter().any(|(module, _)| imported == Some(module)) {
+                script.push_str(line);
+            } else if line.ends_with("(\n") {
+                lines.find(|line| line.starts_with(')'));
+            }
+        }
+    }
+    script
+}
+
 pub(super) fn run(args: ExampleArgs, out: &mut Out) -> Result<u8, Failure> {
     match args.name {
-        Some(name) => out.write(find(&name)?.text)?,
+        Some(name) => out.write(&(find(&name)?.text)())?,
         None => out.write(&list())?,
     }
     Ok(0)

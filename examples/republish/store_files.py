@@ -1,0 +1,105 @@
+"""Reads the files of a saved store, for what a standalone server doesn't report."""
+
+import json
+import struct
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from basics import Json, receives
+from messages import Message
+
+# A record in a block begins with its length and sequence, whose highest bits are flags.
+RECORD_START = struct.Struct("<IQ")
+MIN_RECORD_BYTES = 30
+HAS_HEADERS = 1 << 31
+ERASED = 1 << 63
+TOMBSTONE = 1 << 62
+COMPRESSED = b"cmp"
+
+
+@dataclass
+class SavedConsumer:
+    config: Json
+    delivered: int
+    # Delivered messages that are pending, or have run out of deliveries.
+    unacknowledged: set[int]
+
+
+def varints(data: bytes) -> Iterator[int]:
+    value = shift = 0
+    for byte in data:
+        value, shift = value | (byte & 127) << shift, shift + 7
+        if byte < 128:
+            yield value
+            value = shift = 0
+
+
+def read_consumer(directory: Path, last_sequence: int) -> SavedConsumer:
+    """Reads the files directly, because a standalone server doesn't load replicated consumers.
+
+    The layout is that of `encodeConsumerState` in nats-server. A consumer that cannot be read, or is ahead of the
+    copy, counts as having acknowledged nothing.
+    """
+    try:
+        config, state = json.loads((directory / "meta.inf").read_bytes()), (directory / "o.dat").read_bytes()
+        numbers = varints(state[2:])
+        _, floor, _, delivered, pending = (next(numbers) for _ in range(5))
+        unacknowledged = set()
+        if pending:
+            next(numbers)
+        for _ in range(pending):
+            unacknowledged.add(floor + next(numbers))
+            next(numbers), next(numbers)
+        for _ in range(next(numbers)):
+            # The offset wraps around for a sequence below the ack floor.
+            unacknowledged.add((floor + next(numbers)) % 2**64)
+            next(numbers)
+    except (OSError, ValueError, RuntimeError, StopIteration):
+        return SavedConsumer({}, 0, set())
+    is_usable = state[:2] == b"\x16\x02" and delivered <= last_sequence
+    return SavedConsumer(config, delivered if is_usable else 0, unacknowledged)
+
+
+def is_acknowledged(message: Message, saved: dict[str, SavedConsumer], consumers: list[Json]) -> bool:
+    """A consumer that only the cluster has may have been on another server, and may still need the message."""
+    readers = [it for it in saved.values() if receives(it.config, message.subject)]
+    return (
+        bool(readers)
+        and all(message.sequence <= it.delivered and message.sequence not in it.unacknowledged for it in readers)
+        and not any(it["name"] not in saved and receives(it["config"], message.subject) for it in consumers)
+    )
+
+
+def read_block(path: Path) -> tuple[list[int], int]:
+    """Returns the sequences of a block's records with their flags, and how many bytes at its end are no record."""
+    data, offset, sequences = path.read_bytes(), 0, []
+    while not data.startswith(COMPRESSED) and offset + MIN_RECORD_BYTES <= len(data):
+        length, sequence = RECORD_START.unpack_from(data, offset)
+        length &= ~HAS_HEADERS
+        if not MIN_RECORD_BYTES <= length <= len(data) - offset:
+            break
+        sequences.append(sequence)
+        offset += length
+    return sequences, len(data) - offset
+
+
+def dropped_records(saved: Path, loaded: Path) -> tuple[set[int], list[str]]:
+    """Returns the undeleted sequences in the blocks that a server has shortened, and remarks on what has no sequence.
+
+    A server that rebuilds its index cuts off a block at the first damaged record, and reports that nowhere.
+    """
+    sizes, files = {it.name: it.stat().st_size for it in loaded.glob("*.blk")}, sorted(saved.glob("*.blk"))
+    if not (shortened := [it for it in files if sizes.get(it.name, 0) < it.stat().st_size]):
+        return set(), []
+    deleted = {it ^ TOMBSTONE for file in files for it in read_block(file)[0] if it & TOMBSTONE}
+    dropped, remarks = set[int](), []
+    for file in shortened:
+        sequences, rest = read_block(file)
+        dropped |= {it for it in sequences if it and not it & (ERASED | TOMBSTONE)}
+        if rest and sequences:
+            furthest = max(it & ~(ERASED | TOMBSTONE) for it in sequences)
+            remarks.append(f"{rest} bytes of {file.name} are unreadable, after message {furthest}")
+        elif rest:
+            remarks.append(f"the server has dropped all or part of {file.name}")
+    return dropped - deleted, remarks
