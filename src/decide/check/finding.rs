@@ -59,6 +59,8 @@ pub(crate) struct Problem {
     pub(crate) outage: Option<u64>,
     /// The peers that are responsible for a group-level fault, if any.
     pub(crate) due_to: Vec<PeerId>,
+    /// For lost messages: the peers that held them, if that is known for every stream.
+    pub(crate) former_hosts: Option<Vec<PeerId>>,
     /// The pairs of peers between which a route is missing.
     pub(crate) missing_routes: Vec<[PeerId; 2]>,
     /// The pairs of clusters between which a gateway is missing.

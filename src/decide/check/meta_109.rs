@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
 use super::{Check, Context, Finding, ProbableCause, Subject, Verdict};
+use crate::base::name::PeerId;
 use crate::base::stamp::Stamp;
 use crate::base::text::shortened;
 use crate::decide::asset_text::{counted, some_names};
@@ -82,7 +83,22 @@ pub(crate) fn lost_messages(
     let since = found().min().map(|ns| Stamp::at_wall(ns, now));
     // Withdrawing the caution against restarts needs an event too.
     result.problem.occurrence = found().max().map(|ns| ns.unsigned_abs() + u64::from(has_orphans));
+    result.problem.former_hosts = former_hosts(&losses, inventory);
     Some(result.since(since))
+}
+
+/// Returns the peers that held the lost messages, unless that is unknown for any of them.
+fn former_hosts(losses: &[&MessageLoss], inventory: &Inventory) -> Option<Vec<PeerId>> {
+    let is_recent = |key: &AssetKey| {
+        let mut named = losses.iter().flat_map(|loss| &loss.named);
+        named.any(|it| it.account.as_ref() == Some(&key.account) && it.label.stream == *key.stream)
+    };
+    // A consumer can be ahead because of a loss that has expired.
+    if losses.is_empty() || !inventory.consumers_ahead.iter().all(|(key, _)| is_recent(&key)) {
+        return None;
+    }
+    let hosts: Option<Vec<_>> = losses.iter().map(|loss| loss.former_hosts.as_ref()).collect();
+    Some(hosts?.into_iter().flatten().copied().collect())
 }
 
 /// Returns the headline and the reasons for the streams that have lost messages or disappeared.

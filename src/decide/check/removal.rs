@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Finding, ProbableCause};
+use crate::base::name::PeerId;
 use crate::base::rules::CHANGE_SHOWN;
 use crate::base::stamp::Stamp;
 use crate::base::text::join_some;
@@ -43,6 +44,9 @@ impl RemovedNames {
         let is_related = |peer: &&RemovedPeer| match result.problem.probable_cause {
             // Replicas stay unassigned until someone adds a server, however long ago the removal was.
             Some(ProbableCause::ReplicasUnassigned) => true,
+            Some(ProbableCause::MessagesLost) if let Some(hosts) = &result.problem.former_hosts => {
+                hosts.contains(&peer.id)
+            }
             Some(
                 ProbableCause::Plain(CauseKind::SizeDecreased)
                 | ProbableCause::MessagesLost
@@ -101,8 +105,11 @@ impl RemovedNames {
 }
 
 /// Whether a removal that nobody saw may be the reason for a fault. That is so for a one-shot command, and for a
-/// watcher that found the fault when it started.
+/// watcher that found the fault when it started, unless the servers that have lost messages are all still members.
 pub(crate) fn may_have_missed_removal(result: &Finding, group: &GroupView) -> bool {
     let watched_before = result.problem.since.zip(group.first_heard).map(|(since, first)| since.since(first));
-    watched_before.is_none_or(|watched| watched < FOUND_AT_START)
+    let is_member = |id: &PeerId| group.peer(*id).is_some_and(|peer| peer.member);
+    let has_kept_hosts =
+        result.problem.former_hosts.as_ref().is_some_and(|hosts| hosts.iter().all(is_member));
+    !has_kept_hosts && watched_before.is_none_or(|watched| watched < FOUND_AT_START)
 }

@@ -18,7 +18,7 @@ pub(crate) use orphans::{OrphanSearch, OrphanedStreams};
 pub(crate) use records::{EmptiedReplica, Hosting, StreamRecords};
 pub(crate) use total::{SurvivorSearch, TotalLoss};
 
-use crate::base::name::Name;
+use crate::base::name::{Name, PeerId};
 use crate::base::text::printable;
 use crate::observe::asset_snapshot::{AccountNames, AssetKey};
 use crate::observe::replication::{JudgedAsset, ReplicaState, quorum};
@@ -34,6 +34,12 @@ pub(crate) struct MessageLoss {
     pub(crate) named: Vec<LostStream>,
     /// The IDs of the running servers that host the affected streams.
     pub(crate) runs: BTreeSet<Name>,
+    /// The peers that held the streams before the loss; `None` if that is unknown for any of the streams.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) former_hosts: Option<BTreeSet<PeerId>>,
+    /// The former hosts that had restarted when the loss was found.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) restarted: BTreeSet<PeerId>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +115,15 @@ impl LostStream {
 }
 
 impl MessageLoss {
-    pub(super) fn add(&mut self, stream: LostStream, runs: impl Iterator<Item = Name>) {
+    /// Adds a stream. `former_hosts` is empty if they are unknown.
+    pub(super) fn add(
+        &mut self,
+        stream: LostStream,
+        runs: impl Iterator<Item = Name>,
+        former_hosts: &BTreeSet<PeerId>,
+    ) {
+        let known = if self.streams == 0 { Some(BTreeSet::new()) } else { self.former_hosts.take() };
+        self.former_hosts = known.filter(|_| !former_hosts.is_empty()).map(|known| &known | former_hosts);
         self.streams += 1;
         self.runs.extend(runs);
         if self.named.len() < NAMED_MAX {

@@ -168,6 +168,16 @@ impl StreamRecords {
         self.get(key).map(|record| record.sequence).filter(|sequence| *sequence > 0)
     }
 
+    /// Returns the peers that held a stream's last sequence.
+    pub(crate) fn hosts(&self, key: &AssetKey) -> impl Iterator<Item = PeerId> {
+        self.get(key).into_iter().flat_map(|record| &record.hosts).map(|(peer, _)| *peer)
+    }
+
+    /// Returns those of a stream's [hosts](Self::hosts) that have restarted since.
+    pub(crate) fn restarted_hosts(&self, key: &AssetKey, snapshot: &AssetSnapshot) -> Vec<PeerId> {
+        self.get(key).map(|record| record.restarted(snapshot).collect()).unwrap_or_default()
+    }
+
     pub(crate) fn created_ns(&self, key: &AssetKey) -> Option<i64> {
         self.get(key).map(|record| record.created_ns).filter(|ns| *ns > 0)
     }

@@ -75,9 +75,22 @@ impl InventoryRefresh {
 }
 
 impl InventoryBuilder<'_> {
-    pub(super) fn record_loss<'p>(&mut self, stream: LostStream, members: impl Iterator<Item = &'p PeerId>) {
+    /// Records a lost stream. `witnessed` is its key, unless the loss may be older than the last inventory.
+    pub(super) fn record_loss<'p>(
+        &mut self,
+        witnessed: Option<&AssetKey>,
+        stream: LostStream,
+        members: impl Iterator<Item = &'p PeerId>,
+    ) {
+        let (before, mut former_hosts) = (&self.refresh.before, BTreeSet::new());
+        if let Some(key) = witnessed {
+            // The record omits the replicas that were offline, and the placement follows a stream that has moved.
+            former_hosts.extend(before.records.hosts(key));
+            former_hosts.extend(before.placement_of(key).into_iter().flat_map(|it| &it.members));
+            self.loss.restarted.extend(before.records.restarted_hosts(key, self.snapshot));
+        }
         let runs = members.filter_map(|peer| Some(self.snapshot.servers.get(peer)?.run.clone()));
-        self.loss.add(stream, runs);
+        self.loss.add(stream, runs, &former_hosts);
     }
 
     /// Records the orphans that are gone as lost, and returns the others.
@@ -95,7 +108,7 @@ impl InventoryBuilder<'_> {
         let (was_orphan, lost_with_log) = (!self.orphans.has_log_survived(), self.orphans.is_proven());
         for key in &deleted {
             let stream = LostStream { was_orphan, lost_with_log, ..LostStream::new(key, accounts, None) };
-            self.record_loss(stream, self.snapshot.servers.keys());
+            self.record_loss(Some(key), stream, self.snapshot.servers.keys());
         }
         remaining
     }
@@ -109,7 +122,7 @@ impl InventoryBuilder<'_> {
                 self.survivors.add_lost();
             }
             let stream = LostStream { in_full_restart: true, ..LostStream::new(&key, &self.accounts, None) };
-            self.record_loss(stream, members.iter());
+            self.record_loss(Some(&key), stream, members.iter());
         }
     }
 
@@ -146,7 +159,7 @@ impl InventoryBuilder<'_> {
                 if lost.in_files {
                     self.emptied.extend(records.emptied_replicas(stream, snapshot, numbers));
                 }
-                self.record_loss(lost, stream.replicas.keys());
+                self.record_loss(is_proven.then_some(stream.key), lost, stream.replicas.keys());
             }
         }
         // Many applications recreate a missing stream, which would otherwise hide its loss in the restart. A

@@ -131,14 +131,14 @@ impl InventoryBuilder<'_> {
             Some(UnlistedStreamHealth::UnknownAccount) if is_retired => {
                 let stream =
                     LostStream { lost_its_account: true, ..LostStream::new(key, &self.accounts, None) };
-                self.record_loss(stream, members.iter());
+                self.record_loss(Some(key), stream, members.iter());
                 self.orphans.forget(key);
                 return false;
             }
             // Without a `HEALTHZ` reply, a deletion can never be confirmed, so report the stream as lost once
             // and then forget it.
             None if all_know && between(self.since_ns(key, true), self.now_ns) >= BROKEN_AFTER => {
-                self.record_loss(LostStream::new(key, &self.accounts, None), members.iter());
+                self.record_loss(Some(key), LostStream::new(key, &self.accounts, None), members.iter());
                 self.orphans.forget(key);
                 self.survivors.add_lost();
                 return false;
@@ -174,7 +174,7 @@ impl InventoryBuilder<'_> {
             self.place(key.clone(), placement.members.clone(), condition);
         } else {
             let stream = LostStream { lost_its_server: true, ..LostStream::new(key, &self.accounts, None) };
-            self.record_loss(stream, [].iter());
+            self.record_loss(Some(key), stream, [].iter());
         }
     }
 
