@@ -84,7 +84,7 @@ pub(crate) struct AssetReport {
     pub(crate) inventory: Inventory,
     labels: BTreeMap<PeerId, String>,
     /// Whether the output may include the names of streams and consumers.
-    names: bool,
+    pub(crate) names: bool,
     /// Whether the streams and consumers that only may be down count as unavailable.
     assumes_worst: bool,
 }
@@ -242,22 +242,29 @@ impl AssetReport {
 
     /// Computes the impact: the numbers of affected streams and consumers, and a list of the worst affected.
     fn counted(&self) -> AssetImpact {
-        let (mut impact, mut worst) = (self.impact.clone(), Vec::new());
+        let mut impact = AssetImpact { worst: self.worst(WORST_MAX), ..self.impact };
         (impact.streams, impact.consumers) = Default::default();
         for (placement, availability) in self.affected() {
             let (streams, consumers) = placement.totals();
             impact.streams.add(availability, streams);
             impact.consumers.add(availability, consumers);
+        }
+        impact
+    }
+
+    /// Returns up to `limit` affected streams and consumers, the worst first, or none if their names are hidden.
+    pub(crate) fn worst(&self, limit: usize) -> Vec<AffectedAsset> {
+        let mut worst = Vec::new();
+        for (placement, availability) in self.affected() {
             let size = std::cmp::Reverse(placement.members.len());
-            let first = placement.keys().take(if self.names { WORST_MAX } else { 0 });
+            let first = placement.keys().take(if self.names { limit } else { 0 });
             worst.extend(first.map(|key| ((availability, key.consumer.is_some(), size, key), placement)));
         }
         worst.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        let worst = worst.iter().take(WORST_MAX);
-        impact.worst = worst
+        let worst = worst.iter().take(limit);
+        worst
             .map(|((availability, .., key), placement)| self.describe(key, placement, *availability))
-            .collect();
-        impact
+            .collect()
     }
 
     fn affected(&self) -> impl Iterator<Item = (&Placement, Availability)> {
@@ -302,7 +309,7 @@ impl AssetReport {
     }
 
     pub(crate) fn lost_data(&self) -> Vec<LostData> {
-        lost_data::list(&self.inventory)
+        lost_data::list(&self.inventory, self.inventory.taken_ns)
     }
 
     /// Whether the filter matches any known stream or consumer, healthy or not.

@@ -1,11 +1,13 @@
 //! Describes data loss for META_109 and the `impact` command: streams that have lost messages or disappeared,
 //! and consumers that skip messages.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::base::name::PeerId;
 use crate::base::number::thousands;
 use crate::base::text::printable;
 use crate::observe::inventory::{Doubt, Inventories, Inventory, LostStream};
@@ -26,6 +28,24 @@ pub(crate) struct LostData {
     pub(crate) consumer: Option<String>,
     /// What was lost.
     pub(crate) reason: String,
+}
+
+/// Everything that a META_109 alert is about.
+pub(crate) struct RecentLosses {
+    pub(crate) named: Vec<LostData>,
+    /// The number of entries, including the streams whose names were not kept.
+    pub(crate) count: u64,
+    /// The servers that held the streams, and had restarted when the loss was found.
+    pub(crate) restarted: BTreeSet<PeerId>,
+}
+
+impl RecentLosses {
+    pub(crate) fn of(inventory: &Inventory, now_ns: i64) -> Self {
+        let (losses, named) = (|| inventory.recent_losses(now_ns), list(inventory, now_ns));
+        let unnamed = losses().map(|loss| loss.streams.saturating_sub(loss.named.len() as u64));
+        let restarted = losses().flat_map(|loss| &loss.restarted).copied().collect();
+        Self { count: unnamed.fold(named.len() as u64, u64::saturating_add), named, restarted }
+    }
 }
 
 /// Says why the inventory doesn't rule out a loss. The text names no stream.
@@ -96,8 +116,8 @@ pub(crate) fn describe_consumer_ahead(delivered: u64, last_sequence: u64) -> Str
 
 /// Returns the streams that recently lost messages or disappeared, followed by the consumers that are ahead
 /// of their streams.
-pub(crate) fn list(inventory: &Inventory) -> Vec<LostData> {
-    let streams = inventory.recent_losses(inventory.taken_ns).flat_map(|loss| &loss.named).map(|lost| {
+pub(crate) fn list(inventory: &Inventory, now_ns: i64) -> Vec<LostData> {
+    let streams = inventory.recent_losses(now_ns).flat_map(|loss| &loss.named).map(|lost| {
         let name = &lost.label.account;
         let account = lost.account.as_deref().unwrap_or(name);
         LostData {

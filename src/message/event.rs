@@ -106,7 +106,7 @@ pub struct Event {
     /// The servers' responses to the follow-up requests for this alert; absent until they have responded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub diagnosis: Vec<Diagnosis>,
-    /// What to do next. A resolution has advice only if its reason is `removed`.
+    /// What to do next. A resolution has advice only if it reports that a server was removed, or still is.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advice: Vec<Advice>,
     /// Up to four remarks about the poll, such as contradictions between the servers' replies.

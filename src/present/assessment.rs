@@ -19,11 +19,12 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::assets::AssetOverview;
+use crate::base::code;
 use crate::base::name::Name;
 use crate::base::rules::Rules;
 use crate::decide::advice::{self, AdviceContext, Caution, Responders};
 use crate::decide::alert::{Alert, AlertTable, Identity};
-use crate::decide::check::{self, Check, Finding, Impact, Subject, Verdict};
+use crate::decide::check::{self, Check, Finding, Impact, ProbableCause, Subject, Verdict};
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::watcher_alerts::is_missed;
 use crate::message::{Severity, State};
@@ -119,6 +120,9 @@ impl<'a> Assessment<'a> {
         incidents.retain(|Alert { identity: Identity { group, .. }, .. }| {
             view.group(group).is_some() || heartbeat.active.iter().any(|open| open.group == group.as_str())
         });
+        incidents.sort_by_key(|alert| {
+            (alert.state != State::Firing, Reverse(alert.severity()), is_past_loss(alert, findings))
+        });
         let alerted: BTreeSet<&Name> = incidents.iter().map(|alert| &alert.identity.group).collect();
         let warned = view.warned_groups();
         let groups = check::by_group(view, findings).map(|(group, found)| {
@@ -171,6 +175,12 @@ impl<'a> Assessment<'a> {
 
     pub(crate) fn with_assets(self, assets: &'a AssetOverview) -> Self {
         Self { assets, ..self }
+    }
+
+    /// Returns the status for the status page and `view --watch`, which show it beside the impact. Streams can stay
+    /// unavailable for some seconds after their server's alert has resolved, which is too short for an alert of its own.
+    pub(super) fn live_status(&self) -> Status {
+        if self.status == Status::Ok && self.assets.has_unavailable() { Status::Warning } else { self.status }
     }
 
     /// Assesses a command's polls together with the open alerts of a running watcher.
@@ -327,6 +337,15 @@ impl<'a> Assessment<'a> {
             incidents: self.incidents.len() as u64,
         }
     }
+}
+
+/// Whether an alert reports a loss that has already happened, and so is less urgent than a fault that is going on.
+/// Orphans don't count, because restarting a server can still delete more of them.
+fn is_past_loss(alert: &Alert, findings: &[Finding]) -> bool {
+    let Identity { check, group, peer } = &alert.identity;
+    *check == code::META_109
+        && check::find(check::of_group(findings, group), check, *peer)
+            .is_none_or(|it| it.problem.probable_cause != Some(ProbableCause::OrphansDeleted))
 }
 
 /// Returns the status before findings and alerts are considered. They can only make the status worse.

@@ -13,7 +13,8 @@ use crate::base::name::Name;
 use crate::base::number::thousands;
 use crate::decide::check::groups_with_local_impact;
 use crate::decide::impact::{AssetReport, AssetReports, Availability};
-use crate::message::{AssetImpact, CatchUp};
+use crate::decide::lost_data::{LostData, RecentLosses};
+use crate::message::{AffectedAsset, AssetImpact, CatchUp};
 use crate::observe::view::ClusterView;
 use crate::pipeline::Step;
 
@@ -61,6 +62,24 @@ struct Progress {
     summary: String,
 }
 
+/// The names of one meta group's affected and lost streams and consumers. The lists are empty with
+/// `--no-asset-names`.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub(crate) struct AssetLists {
+    /// The name of the meta group.
+    group: Name,
+    /// The unavailable and degraded streams and consumers, the worst first.
+    affected: Vec<AffectedAsset>,
+    /// The number of streams and consumers omitted from `affected`.
+    more_affected: u64,
+    /// The streams that have lost messages or are gone, and the consumers that will skip new messages.
+    lost: Vec<LostData>,
+    /// The number of streams and consumers omitted from `lost`.
+    more_lost: u64,
+    /// The servers that held those streams, and had restarted when the loss was found.
+    restarted: Vec<String>,
+}
+
 impl AssetOverview {
     /// An empty overview, for when nothing is known about streams and consumers.
     pub(crate) const NONE: &Self = &Self { assets: Vec::new(), of_several_groups: false };
@@ -101,6 +120,38 @@ impl AssetOverview {
 
     pub(super) fn of_group(&self, group: &str) -> Option<&AssetReport> {
         self.assets.iter().find(|one| one.group.as_str() == group).map(|one| &one.report)
+    }
+
+    pub(super) fn has_unavailable(&self) -> bool {
+        self.assets.iter().any(|one| one.impact.streams.unavailable + one.impact.consumers.unavailable > 0)
+    }
+
+    /// Returns the lists of the groups that have anything to list. All groups together name at most `limit`
+    /// affected assets, and as many lost ones.
+    pub(super) fn lists(&self, view: &ClusterView, limit: usize) -> Vec<AssetLists> {
+        let (mut affected_room, mut lost_room) = (limit, limit);
+        let lists = self.assets.iter().filter_map(|GroupAssets { group, impact, report, .. }| {
+            let affected_count: u64 =
+                [impact.streams, impact.consumers].iter().map(|it| it.unavailable + it.no_margin).sum();
+            let losses = RecentLosses::of(&report.inventory, view.epoch.closed.wall_ns());
+            if affected_count + losses.count == 0 {
+                return None;
+            }
+            let (affected, mut lost) = (report.worst(affected_room), losses.named);
+            lost.truncate(if report.names { lost_room } else { 0 });
+            affected_room -= affected.len();
+            lost_room -= lost.len();
+            let peers = view.group(group)?;
+            Some(AssetLists {
+                group: group.clone(),
+                more_affected: affected_count.saturating_sub(affected.len() as u64),
+                affected,
+                more_lost: losses.count.saturating_sub(lost.len() as u64),
+                lost,
+                restarted: losses.restarted.iter().map(|peer| peers.label_of(*peer)).collect(),
+            })
+        });
+        lists.collect()
     }
 
     /// Returns the label (such as `down`), meta group and text of each line of the overview. The unavailable

@@ -23,7 +23,7 @@ use crate::base::rejection::Rejection;
 use crate::decide::check::Verdict;
 use crate::message::{ActiveAlert, Advice, Cause, CauseKind, Diagnosis, Evidence, Grounds, Monitor, State};
 use crate::present::assessment::Status;
-use crate::present::assets::AssetOverview;
+use crate::present::assets::{AssetLists, AssetOverview};
 use crate::publish::history::HistoryReply;
 
 use super::assessment::Counts;
@@ -40,7 +40,8 @@ pub(crate) struct SystemStatus {
     pub(crate) v: u32,
     /// When the poll ended. RFC 3339, UTC.
     pub(crate) timestamp: String,
-    /// The worst status of all groups. `OK` needs positive evidence for every peer of every group.
+    /// The worst status of all groups. `OK` needs positive evidence for every peer of every group. It is
+    /// `WARNING` instead while a stream or consumer is known to be unavailable.
     pub(crate) status: Status,
     /// The status in one line of text.
     pub(crate) summary: String,
@@ -74,6 +75,10 @@ pub(crate) struct SystemStatus {
     /// `view --watch` omits them.
     #[serde(flatten)]
     pub(crate) assets: Option<AssetOverview>,
+    /// The names of up to 100 affected and 100 lost streams and consumers, by meta group. Absent if there are
+    /// none, and in `view --watch`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) asset_lists: Vec<AssetLists>,
     /// The recent incidents, as `metawatch history` prints them. Absent in `view --watch`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<HistoryReply>,
@@ -301,14 +306,18 @@ pub(crate) struct Limits {
     pub(crate) incidents: usize,
     /// The maximum length of each list of reporting servers, routes or clusters.
     pub(crate) reporters: usize,
+    /// The largest number of affected streams and consumers to list, and also of lost ones; `None` omits the lists.
+    pub(crate) assets: Option<usize>,
 }
 
 impl Limits {
     /// The limits for the status page. They are low, because the status is sent to every open browser after
     /// every poll.
-    pub(crate) const PAGE: Self = Self { groups: 40, peers: 200, incidents: 16, reporters: 8 };
+    pub(crate) const PAGE: Self =
+        Self { groups: 40, peers: 200, incidents: 16, reporters: 8, assets: Some(100) };
     /// The limits for `view --watch`. They are high, because the user can scroll.
-    pub(crate) const SCREEN: Self = Self { groups: 2_000, peers: 20_000, incidents: 200, reporters: 16 };
+    pub(crate) const SCREEN: Self =
+        Self { groups: 2_000, peers: 20_000, incidents: 200, reporters: 16, assets: None };
 }
 
 const NOTES_MAX: usize = 8;

@@ -233,7 +233,7 @@ impl<'a> Demo<'a> {
         if self.last_printed.replace(key) == Some(key) {
             return Ok(());
         }
-        let status = assessment::Status::of_event(event.reason, event.state, event.severity);
+        let status = assessment::Status::of_event(event);
         let after = between(begun.wall_ns(), parse_wall_ns(&event.timestamp).unwrap_or(0)).as_secs_f64();
         let head = format!(
             "   {after:>4.1} s  {}  ",

@@ -3,8 +3,9 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::base::code;
 use crate::decide::check::Verdict;
-use crate::message::{Reason, Severity, State};
+use crate::message::{CatchUp, Event, Reason, Severity, State};
 
 /// The result of `metawatch check`, which determines its exit code. Ordered from the best to the worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
@@ -75,11 +76,20 @@ impl Status {
     }
 
     /// Returns the status to display for an event. A resolution is UNKNOWN rather than OK if no server
-    /// reports the affected peer or group any more, or if the alert was evicted to make room for another. A removal is
-    /// a WARNING, so that it doesn't look like a recovery.
-    pub(crate) fn of_event(reason: Reason, state: State, severity: Severity) -> Self {
-        let is_lapsed = state == State::Resolved && matches!(reason, Reason::Forgotten | Reason::Displaced);
-        let least = if reason == Reason::Removed { Self::Warning } else { Self::Ok };
-        if is_lapsed { Self::Unknown } else { Self::of_incident(state, severity).max(least) }
+    /// reports the affected peer or group any more, or if the alert was evicted to make room for another. It is
+    /// a WARNING if it leaves damage behind, so that it doesn't look like a recovery.
+    pub(crate) fn of_event(event: &Event) -> Self {
+        if event.state != State::Resolved {
+            return Self::of_incident(event.state, event.severity);
+        }
+        if [Reason::Forgotten, Reason::Displaced].contains(&event.reason) {
+            return Self::Unknown;
+        }
+        // The only advice in a resolution is the warning about a removed server.
+        let is_removal = event.reason == Reason::Removed || !event.advice.is_empty();
+        let is_loss = [code::META_105, code::META_109].contains(&event.check.as_str());
+        let is_incomplete = |it: &CatchUp| it.lost_messages || it.lacking.is_some() || it.is_stalled();
+        let has_damage = is_removal || is_loss || event.catch_up.as_ref().is_some_and(is_incomplete);
+        if has_damage { Self::Warning } else { Self::Ok }
     }
 }

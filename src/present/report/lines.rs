@@ -78,7 +78,7 @@ pub(crate) fn watched_by(heartbeat: &Heartbeat) -> String {
 /// Returns an event as a line:
 /// `2026-11-22T20:43:42.300Z CRITICAL firing    META_001 default s3  s3 is offline …`
 pub(crate) fn as_text(event: &Event, style: Style) -> String {
-    let status = super::Status::of_event(event.reason, event.state, event.severity);
+    let status = super::Status::of_event(event);
     incident_as_text(&event.timestamp, &ActiveAlert::reported_by(event), &event.summary, status, style)
 }
 

@@ -180,7 +180,7 @@ fn events(status: &SystemStatus, details: bool, names: &ShortNames, lines: &mut 
 fn event_line(event: &RecentEvent, names: &ShortNames) -> Line {
     let time = event.at.get(11..19).unwrap_or(&event.at);
     let mut line = Line::toned(Tone::Faint, &format!("  {time} "));
-    let status = Status::of_event(event.reason, event.state, event.severity);
+    let status = event.status;
     line.push(Some(Tone::from(status)), &format!("{:<8} ", status.as_str()));
     line.push(None, &names.apply(&event.summary));
     line

@@ -122,7 +122,7 @@ impl SystemStatus {
         Self {
             v: 1,
             timestamp: view.epoch.closed.to_string(),
-            status: assessment.status,
+            status: assessment.live_status(),
             summary: title.map_or(own_summary, |title| with_more_incidents(title, &incidents, counts)),
             system: system.map(str::to_owned),
             only: Vec::new(),
@@ -141,6 +141,7 @@ impl SystemStatus {
                 publishing,
             },
             assets: None,
+            asset_lists: limits.assets.map(|limit| assessment.assets.lists(view, limit)).unwrap_or_default(),
             history: None,
             watchers: None,
             credentials_rejected: None,

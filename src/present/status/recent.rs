@@ -8,6 +8,7 @@ use serde::Serialize;
 use crate::message::{Event, Reason, Severity, State};
 use crate::observe::epoch::Counts;
 use crate::observe::view::EpochFacts;
+use crate::present::assessment::Status;
 
 /// How many events are remembered.
 pub(crate) const RECENT_MAX: usize = 30;
@@ -29,6 +30,8 @@ pub(crate) struct RecentEvent {
     pub(crate) reason: Reason,
     /// The severity of the alert.
     pub(crate) severity: Severity,
+    /// The status to show for the event. A resolution is `WARNING` if messages are lost or a server is removed.
+    pub(crate) status: Status,
     /// The ID of the incident.
     pub(crate) incident: String,
     /// The number of the event within the incident.
@@ -53,6 +56,7 @@ impl RecentEvents {
             state: event.state,
             reason: event.reason,
             severity: event.severity,
+            status: Status::of_event(event),
             incident: event.incident.clone(),
             seq: event.seq,
             summary: event.summary.clone(),

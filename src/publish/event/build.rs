@@ -84,7 +84,7 @@ pub(crate) fn build(
         event_text(transition, result, check, group, PeerCounts::new(group, impact, context.findings), now)
     };
     words.caution = reported.and_then(|result| Caution::of(result, advice_context));
-    let removal = advice::keep_away(&words.removed).filter(|_| transition.reason == Reason::Removed);
+    let removal = advice::keep_away(&words.removed).filter(|_| is_resolved);
     let advice =
         reported.map_or_else(|| Vec::from_iter(removal), |it| advice::for_finding(it, advice_context));
     let condition = check.about == check::Subject::Condition;

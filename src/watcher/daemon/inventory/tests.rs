@@ -7,6 +7,7 @@ mod orphans;
 mod outputs;
 mod proven_loss;
 mod records;
+mod status_page;
 mod stop_gate;
 mod stuck;
 mod total_loss;
