@@ -3,7 +3,8 @@
 
 Each line is a JSON list: ["open", url], ["size", width, height], ["colours", "dark" or "light"],
 ["wait", expression, seconds], ["tell", expression], ["picture", file], ["scripts", true or false], ["heap"] in bytes,
-["violations"]: the errors of the page so far.
+["violations"]: the errors of the page so far, ["call", method, parameters] for any command of the DevTools protocol.
+The host name status.test leads to 127.0.0.1, but its pages are not a secure context, like those of a remote watcher.
 Each is answered with one line of JSON: {"ok": value} or {"error": text}. Chromium is spoken to through a pipe; nothing
 else listens.
 """
@@ -31,6 +32,7 @@ class Browser:
 
         flags = ["--headless=new", "--no-sandbox", "--disable-gpu", "--no-first-run", "--disable-dev-shm-usage",
                  "--disable-background-networking", "--disable-component-update", "--hide-scrollbars",
+                 "--no-proxy-server", "--host-resolver-rules=MAP status.test 127.0.0.1",
                  "--remote-debugging-pipe", f"--user-data-dir={folder}", "about:blank"]
         log = open(os.path.join(folder, "log"), "wb")
         self.process = subprocess.Popen([binary, *flags], preexec_fn=as_3_and_4, close_fds=False,
@@ -125,6 +127,8 @@ class Browser:
         if what == "heap":
             self.call("HeapProfiler.collectGarbage")
             return self.call("Runtime.getHeapUsage")["usedSize"]
+        if what == "call":
+            return self.call(given[0], **given[1])
         if what == "violations":
             return self.violations
         raise ValueError(what)

@@ -94,10 +94,7 @@ async fn browser_shows_outage_and_recovery() {
         assert_eq!(first.matches(once).count(), 1, "{once:?} in {first}");
     }
     assert!(!first.contains("Replies"), "the counters of the watcher are folded away: {first}");
-    // Dispatch `toggle` immediately. The browser fires it asynchronously, so a refresh could otherwise
-    // collapse the sections again.
-    let unfold = "document.querySelectorAll('.incident details').forEach(folded => { \
-                  folded.open = true; folded.dispatchEvent(new Event('toggle')); })";
+    let unfold = "document.querySelectorAll('.incident details').forEach(folded => { folded.open = true; })";
     browser.helper.send(json!(["tell", unfold])).await;
     let text = browser.text().await;
     for words in [

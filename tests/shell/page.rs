@@ -1,5 +1,7 @@
 //! The status page in a browser, for simulated systems.
 
+mod updates;
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -11,6 +13,8 @@ use crate::present::status::Limits;
 use crate::present::status_document::StatusDocument;
 use crate::shell::http::{HttpOptions, HttpServer};
 use crate::simulation::model::{ReplyMode, World};
+
+const REFRESH: &str = "document.dispatchEvent(new Event('visibilitychange'))";
 
 fn document_of(watcher: &TestWatcher) -> StatusDocument {
     StatusDocument { status: Some(watcher.status()), ..StatusDocument::default() }
@@ -51,9 +55,11 @@ async fn escapes_names_and_does_not_leak_memory() {
     for _ in 0..4 {
         for _ in 0..20 {
             for world in [&healthy, &broken] {
-                for _ in 0..12 {
-                    test_watcher.watch(world, 1);
+                for _ in 0..4 {
+                    test_watcher.watch(world, 3);
                     server.serve(document_of(&test_watcher));
+                    // Make the status page fetch the status now, instead of once a second.
+                    browser.helper.send(json!(["tell", REFRESH])).await;
                     tokio::time::sleep(Duration::from_millis(8)).await;
                 }
             }

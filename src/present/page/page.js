@@ -17,11 +17,52 @@
     return node;
   };
 
-  let status = null, offset = 0, heard = 0, opened = new Set(), drawn = {}, waiting = false, link = 'connecting';
-  // The headline and the advice while the credentials are rejected. Without a status, a separate event announces that.
-  let rejected = null, announced = byId('rejection').textContent;
+  // Replaces only the characters that differ, so that a selection in the others survives.
+  const patchText = (node, text) => {
+    const old = node.data, shortest = Math.min(old.length, text.length);
+    if (old === text) return;
+    let start = 0, end = 0;
+    while (start < shortest && old[start] === text[start]) start += 1;
+    while (end < shortest - start && old.at(-1 - end) === text.at(-1 - end)) end += 1;
+    node.replaceData(start, old.length - start - end, text.slice(start, text.length - end));
+  };
+  const patchAttributes = (node, wanted) => {
+    // Only the reader opens and closes a section.
+    for (const name of new Set([...node.getAttributeNames(), ...wanted.getAttributeNames()])) {
+      const value = wanted.getAttribute(name);
+      if (name === 'open' || value === node.getAttribute(name)) continue;
+      if (value === null) node.removeAttribute(name);
+      // The content security policy forbids setting a style as an attribute.
+      else if (name === 'style') node.style.cssText = value;
+      else node.setAttribute(name, value);
+    }
+  };
+  // Gives `parent` the content of `wanted`, but keeps the nodes that it can, because a selection, the focus and a click
+  // in progress end with their node. Siblings are matched by their tag and `data-key`, and then by their order.
+  const patch = (parent, wanted) => {
+    const identity = node => `${node.nodeName} ${node.dataset?.key ?? ''}`;
+    const unused = new Map();
+    for (const node of parent.childNodes) unused.set(identity(node), [...(unused.get(identity(node)) ?? []), node]);
+    const pairs = [...wanted.childNodes].map(fresh => [unused.get(identity(fresh))?.shift() ?? fresh, fresh]);
+    for (const node of [...unused.values()].flat()) node.remove();
+    let next = parent.firstChild;
+    for (const [node, fresh] of pairs) {
+      if (node === next) next = next.nextSibling;
+      else parent.insertBefore(node, next);
+      if (node.isEqualNode(fresh)) continue;
+      if (node instanceof Text) patchText(node, fresh.data);
+      else {
+        patchAttributes(node, fresh);
+        patch(node, fresh);
+      }
+    }
+  };
+
+  let status = null, offset = 0, heard = 0, isUnreachable = false;
+  // The headline and the advice while the credentials are rejected.
+  let rejected = null;
   // What to do if no server responds, from the last status that had it.
-  let outageAdvice = JSON.parse(byId('outage').textContent);
+  let outageAdvice = '';
   const now = () => Date.now() + offset;
   const tones = { OK: 'ok', WARNING: 'warning', CRITICAL: 'critical', UNKNOWN: 'unknown' };
   const tone = word => tones[word] || 'unknown';
@@ -60,34 +101,25 @@
     if (s < 86400) return `${Math.floor(s / 3600)} h ${Math.floor(s / 60) % 60} min`;
     return `${Math.floor(s / 86400)} d ${Math.floor(s / 3600) % 24} h`;
   };
-  const age = (since, before, after) => {
+  const age = (since, before = '', after = '') => {
     const at = Date.parse(since);
-    if (Number.isNaN(at)) return clean(since);
-    const node = el('time', { datetime: since, title: since, 'data-before': before, 'data-after': after });
-    node.dataset.at = at;
-    tick(node);
-    return node;
-  };
-  const tick = node => {
-    const text = `${node.dataset.before || ''}${ago(now() - Number(node.dataset.at))}${node.dataset.after || ''}`;
-    if (node.textContent !== text) node.textContent = text;
+    return Number.isNaN(at) ? since : el('time', { datetime: since, title: since }, `${before}${ago(now() - at)}${after}`);
   };
   const pill = (word, kind) => el('span', { class: `pill ${kind}` }, word);
 
+  // The command whose button was pressed last, and the label that reports the result.
+  let copied = null;
   const copy = async (button, text) => {
+    let label = 'Copied';
     try {
       await navigator.clipboard.writeText(text);
     } catch {
-      // Without the right to the clipboard the command is selected, to be copied by hand.
-      const range = document.createRange();
-      range.selectNodeContents(button.previousSibling);
-      getSelection().removeAllRanges();
-      getSelection().addRange(range);
-      button.textContent = 'Selected';
-      return;
+      // Plain HTTP has no Clipboard API, but can still copy a selection.
+      getSelection().selectAllChildren(button.previousSibling);
+      if (!document.execCommand('copy')) label = 'Selected';
     }
-    button.textContent = 'Copied';
-    setTimeout(() => { button.textContent = 'Copy'; }, 1500);
+    copied = { text, label, until: performance.now() + 1500 };
+    draw();
   };
   // The runbook page that shows what a `metawatch explain` command prints. Any other text has none.
   const pageOf = text => {
@@ -95,17 +127,13 @@
     return name && `runbook.md?topic=${name}${cause ? `.${cause}` : ''}`;
   };
   const code = text => el('code', {}, pageOf(text) ? el('a', { href: pageOf(text) }, text) : text);
-  const command = (text, key) => {
-    const button = el('button', { type: 'button', 'aria-label': `Copy: ${text}`, 'data-key': `copy ${key}` }, 'Copy');
+  const command = text => {
+    const label = copied?.text === text && performance.now() < copied.until ? copied.label : 'Copy';
+    const button = el('button', { type: 'button', 'aria-label': `Copy: ${text}` }, label);
     button.addEventListener('click', () => copy(button, text));
-    return el('div', { class: 'command' }, code(text), button);
+    return el('div', { class: 'command', 'data-key': text }, code(text), button);
   };
-  const details = (key, title, ...children) => {
-    const node = el('details', {}, el('summary', { 'data-key': `open ${key}` }, title), ...children);
-    node.open = opened.has(key);
-    node.addEventListener('toggle', () => { node.open ? opened.add(key) : opened.delete(key); });
-    return node;
-  };
+  const details = (key, title, ...children) => el('details', { 'data-key': key }, el('summary', {}, title), ...children);
 
   const said = (opinions, more, routes) => {
     const list = (entries, says) => Object.entries(entries).map(([name, word]) => el('div', {}, serverName('b', name), says(word)));
@@ -113,13 +141,14 @@
       ...list(routes, word => ` has ${word === 'held' ? 'a' : 'no'} route to it`)].filter(Boolean);
   };
 
-  const number = (term, value, of, kind) => el('div', {}, el('dt', {}, term),
+  const number = (term, value, of, kind) => el('div', { 'data-key': term }, el('dt', {}, term),
     el('dd', { class: kind }, value, of && el('span', { class: 'of' }, of)));
   const onHost = ({ instance }) => {
     const host = status.watchers?.find(one => one.instance === instance)?.host;
     return host ? ` on ${shortName(host)}` : '';
   };
 
+  const HEADLINED_OTHERS = 2;
   const head = () => {
     const lost = stale();
     const word = lost ? 'STALE' : status ? status.status : rejected ? 'UNKNOWN' : 'WAITING';
@@ -131,16 +160,18 @@
       status.system ? ` · system ${status.system}` : '', 
       status.source ? ` · from the active watcher${onHost(status.source)}` : '',
     ] : rejected ? '' : 'metawatch is still connecting, or the active watcher is not sending its status.';
-    const banner = link === 'lost' ? 'metawatch is unreachable. This is the last known status.'
+    const banner = isUnreachable ? 'metawatch is unreachable. This is the last known status.'
       : lost && status ? 'metawatch has stopped sending updates, so this status is out of date.' : '';
     // No incident carries this advice, because nothing can be judged while no server answers.
-    const hearsNobody = link !== 'lost' && (!status || lost || status.epoch.heard === 0);
-    const advice = hearsNobody && el('p', {}, prose(rejected ? `What to do: ${rejected[1]}.`
+    const hearsNobody = !isUnreachable && (!status || lost || status.epoch.heard === 0);
+    const advice = hearsNobody && el('p', { 'data-key': 'advice' }, prose(rejected ? `What to do: ${rejected[1]}.`
       : `If this continues, all servers may be down or unreachable. ${outageAdvice}.`));
     const [headline, ...rest] = status ? status.summary.split('; ') : [rejected ? rejected[0] : 'Waiting for the first poll'];
+    const others = status && status.epoch.heard > 0 ? otherIncidents().slice(0, HEADLINED_OTHERS) : [];
     return [
       el('span', { class: `word ${lost ? 'unknown' : tone(word)}` }, word),
       el('div', {}, el('h1', {}, withNames(headline)), rest.length > 0 && el('p', {}, rest.join('; ')),
+        others.map(one => el('p', { 'data-key': one.incident }, 'Also open: ', withNames(one.summary))),
         el('div', { class: 'soft small' }, facts), banner && el('div', { class: 'banner' }, banner), advice),
     ];
   };
@@ -149,48 +180,67 @@
   const prose = (text, show) => text.split('`').map((part, at) => (at % 2 ? code(part) : withNames(part, show)));
   // As in `in_explanation`, names stay whole where the reader may have to restore an exact `server_name`.
   const namesFor = ({ cause }) => (['renamed', 'replaced', 'ghost', 'unlisted'].includes(cause?.kind) ? fullName : undefined);
+  const assetName = one => [one.account_name || one.account, one.stream, one.consumer].filter(Boolean).join('/');
+  const assetItem = (one, ...text) => el('li', { 'data-key': assetName(one) }, el('b', { class: 'name' }, assetName(one)), text);
+  // An older watcher's status has no `asset_lists`.
+  const listsOf = group => status.asset_lists?.find(one => one.group === group);
+  const omitted = (listed, more) => more > 0 && el('p', { class: 'soft small' },
+    prose(`${listed.length > 0 ? `Showing ${listed.length} of ${listed.length + more}` : `${more} in total`}. Run \`metawatch impact\` for more details.`));
   const reasons = one => {
-    const because = (one.cause && one.cause.because) || [];
-    const says = one.diagnosis.map(d => el('li', {}, serverName('b', d.server), withNames(`: ${d.says} (${d.asked})`)));
-    return because.length + says.length > 0 && el('ul', {}, because.map(text => el('li', {}, withNames(text, namesFor(one)))), says);
+    const lists = listsOf(one.group), losses = one.check === 'META_109' && lists, lost = losses ? losses.lost : [];
+    // The cause repeats the first few of the losses.
+    const because = (one.cause?.because || []).filter(text => !lost.some(it => text === `${assetName(it)}: ${it.reason}`));
+    const items = [
+      losses && losses.restarted.map(name => el('li', {}, serverName('b', name), ' restarted and came back without messages that it had stored')),
+      because.map(text => el('li', {}, withNames(text, namesFor(one)))),
+      lost.map(it => assetItem(it, `: ${it.reason}`)),
+      one.diagnosis.map(d => el('li', {}, serverName('b', d.server), withNames(`: ${d.says} (${d.asked})`))),
+    ].flat().filter(Boolean);
+    const affected = one.check === 'META_107' && lists ? lists.affected.length + lists.more_affected : 0;
+    return items.length > 0 && [el('ul', {}, items), losses && omitted(lost, losses.more_lost),
+      affected > because.length && el('p', { class: 'soft small' }, `${affected} are affected in total. See `, el('a', { href: '#assets' }, 'Streams and consumers'), '.')];
   };
   // An older watcher's status has no `explain`.
   const explain = one => one.explain || `metawatch explain ${one.check}${one.cause && one.cause.kind !== 'unknown' ? ` ${one.cause.kind}` : ''}`;
   const UNFOLDED_STEPS = 3;
   const steps = (one, kind) => {
-    const step = (advice, at) => el('li', {}, prose(advice.do, namesFor(one)), advice.command && command(advice.command, `${one.incident} ${at}`));
+    const step = advice => el('li', {}, prose(advice.do, namesFor(one)), advice.command && command(advice.command));
     const hasRunbook = one.advice.some(advice => advice.command?.startsWith('metawatch explain '));
     const all = [...one.advice, ...(hasRunbook ? [] : [{ do: 'read the runbook', command: explain(one) }])].map(step);
     const further = all.splice(UNFOLDED_STEPS);
     return [el('ol', { class: kind }, all),
-      further.length > 0 && details(`steps ${one.incident}`, plural(further.length, 'more step'), el('ol', { start: UNFOLDED_STEPS + 1 }, further)),
-      el('a', { class: 'entry', href: pageOf(explain(one)) || 'runbook.md', 'data-key': `runbook ${one.incident}` }, 'Open the runbook entry')];
+      further.length > 0 && details('steps', plural(further.length, 'more step'), el('ol', { start: UNFOLDED_STEPS + 1 }, further)),
+      el('a', { class: 'entry', href: pageOf(explain(one)) || 'runbook.md' }, 'Open the runbook entry')];
   };
   const about = one => el('div', { class: 'soft small' }, age(one.since, 'open for '), ` · ${one.check}`,
     status.counts.groups > 1 && ` · group ${one.group}`, one.flaps > 0 && ` · fired ${one.flaps + 1} times in a row`,
     ` · incident ${one.incident}`);
   const isCritical = one => one.state === 'firing' && one.severity === 'critical';
+  const incidentCard = (one, ...children) => el('article', { class: `card incident ${isCritical(one) ? 'bad' : ''}`, 'data-key': one.incident }, children);
   // The title of the page names the worst incident, so its card begins with what to do.
   const worstIncident = (one, parts) => {
     const why = [reasons(one), parts.map(part => [serverName('h4', part.name), reasons(part)])];
-    return el('article', { class: `card incident ${isCritical(one) ? 'bad' : ''}` },
+    return incidentCard(one,
       el('h4', {}, 'What to do'), steps(one, 'first'),
-      (why[0] || parts.length > 0) && details(`reasons ${one.incident}`, 'Evidence', why), about(one));
+      (why[0] || parts.length > 0) && details('evidence', 'Evidence', why), about(one));
   };
-  const otherIncident = one => el('article', { class: `card incident ${isCritical(one) ? 'bad' : ''}` },
+  const otherIncident = one => incidentCard(one,
     el('div', { class: 'top' }, isCritical(one) ? pill('CRITICAL', 'critical') : pill(one.state === 'firing' ? 'WARNING' : 'SUSPECTED', 'warning'),
       el('h3', {}, withNames(one.summary))),
     steps(one),
-    reasons(one) && details(`reasons ${one.incident}`, 'Evidence', reasons(one)), about(one));
+    reasons(one) && details('evidence', 'Evidence', reasons(one)), about(one));
+  // The table of the peers shows those that a lost quorum lacks.
+  const isPart = one => {
+    const [worst] = status.incidents;
+    return worst.check === 'META_006' && worst.state === 'firing' && one.check === 'META_001' && one.group === worst.group && !one.evidence?.answers;
+  };
+  const otherIncidents = () => status.incidents.slice(1).filter(one => !isPart(one));
   const incidents = () => {
     const [worst, ...rest] = status.incidents;
     if (!worst) return [];
     // The title is about the outage then, so each card needs its own.
     if (status.epoch.heard === 0) return [el('h2', {}, 'Open incidents'), status.incidents.map(otherIncident)];
-    // The table of the peers shows those that a lost quorum lacks.
-    const isPart = one => worst.check === 'META_006' && worst.state === 'firing' && one.check === 'META_001'
-      && one.group === worst.group && !one.evidence?.answers;
-    const others = rest.filter(one => !isPart(one));
+    const others = otherIncidents();
     const more = status.counts.incidents - status.incidents.length;
     return [worstIncident(worst, rest.filter(isPart)),
       others.length > 0 && [el('h2', {}, 'Other open incidents'), others.map(otherIncident)],
@@ -202,30 +252,31 @@
     ['Streams degraded', streams.no_margin, 'warn'], ['Consumers degraded', consumers.no_margin, 'warn'],
   ];
   const assets = () => {
-    const asset = (one, local) => el('li', {},
-      el('b', { class: 'name' }, [one.account_name || one.account, one.stream, one.consumer].filter(Boolean).join('/')),
+    const asset = (one, local) => assetItem(one,
       one.state && ` is ${one.state}`, ` (${one.online} of ${plural(one.replicas, 'replica')} ${local ? 'reachable' : 'online'})`, one.reason && `: ${one.reason}`);
-    const hurt = ({ group, impact, local }) => [
-      el('dl', { class: 'numbers' }, harms(impact, local ? ' from here' : '').filter(([, count]) => count > 0).map(([term, count, kind]) =>
+    const hurt = ({ group, impact, local }) => {
+      const { affected = impact.worst || [], more_affected: more } = listsOf(group) ?? {};
+      return [el('dl', { class: 'numbers' }, harms(impact, local ? ' from here' : '').filter(([, count]) => count > 0).map(([term, count, kind]) =>
         number(term, count, !impact.complete && ' or more', kind))),
-      details(`assets ${group}`, 'Most affected streams and consumers', el('ul', { class: 'notes said' }, (impact.worst || []).map(one => asset(one, local))),
-        el('p', { class: 'soft small' }, prose(`Based on the stream list from ${ago(impact.age_ms)} ago. Run \`metawatch impact\` to list everything that is affected.`)))];
+      details('assets', 'Affected streams and consumers', el('ul', { class: 'notes said' }, affected.map(one => asset(one, local))), omitted(affected, more),
+        el('p', { class: 'soft small' }, `Based on the stream list from ${ago(impact.age_ms)} ago.`))];
+    };
     const progress = one => el('label', {}, one.summary,
       el('progress', { max: 100, value: one.state !== 'unknown' && String(one.percent) }));
     // META_109 reports lost messages.
     const behind = one => one.catch_up.filter(peer => !peer.lost_messages || peer.streams > 0 || peer.lacking > 0);
-    const cards = (status.assets || []).filter(one => one.summary || behind(one).length).map(one => el('article', { class: 'card' },
+    const cards = (status.assets || []).filter(one => one.summary || behind(one).length).map(one => el('article', { class: 'card', 'data-key': one.group },
       status.counts.groups > 1 && el('h3', {}, 'Meta group ', el('span', { class: 'name' }, one.group)),
       one.summary && hurt(one), behind(one).map(progress)));
     return cards.length ? [el('h2', {}, 'Streams and consumers'), cards] : [];
   };
 
-  const peer = (group, one) => {
+  const peer = one => {
     const kind = verdicts[one.verdict] || 'unknown';
     const lines = said(one.opinions, one.more_opinions, one.routes);
     const against = one.witnesses.length ? one.witnesses.map(word => el('div', {}, witness(word))) : one.says;
     const name = one.name === null ? `peer ${one.id}` : one.name;
-    return el('tr', {},
+    return el('tr', { 'data-key': one.id },
       el('td', {}, el('b', { class: `name ${kind === 'ok' ? '' : `fg-${kind}`}` }, fullName(name))),
       el('td', { 'data-label': 'Cluster' }, el('span', { class: 'name' }, one.cluster || '–')),
       el('td', {}, one.state),
@@ -233,7 +284,7 @@
       el('td', { class: 'num', 'data-label': 'Lag' }, one.lag === null ? '–' : one.lag),
       el('td', { class: 'verdict' }, pill(one.verdict === 'unknown' && one.state === leaderless ? noLeader : verdict(one.verdict), kind), one.cause && el('span', { class: 'cause' }, causeText(one.cause))),
       el('td', { class: 'wide' }, against && el('div', { class: 'said' }, against),
-        lines.length > 0 && details(`peer ${group.group} ${one.id}`, 'What other servers report', el('div', { class: 'said' }, lines))));
+        lines.length > 0 && details('reports', 'What other servers report', el('div', { class: 'said' }, lines))));
   };
   const group = (one, incidents) => {
     // Don't promise to tolerate a failure if a replica is broken, or a silent peer's disk may be hung.
@@ -247,7 +298,7 @@
       one.domain ? `domain ${one.domain}` : '', one.rescue ? 'quorum lowered by an operator (rescue)' : '',
       one.leader && !one.complete ? "the leader's peer list is incomplete" : ''].filter(Boolean).join(' · ');
     const heads = ['Peer', 'Cluster', 'State', 'Last seen', 'Lag', 'Status', 'Evidence'];
-    return el('article', { class: 'card' },
+    return el('article', { class: 'card', 'data-key': one.group },
       el('div', { class: 'top' }, pill(one.status, tone(one.status)),
         el('h3', {}, 'Meta group ', el('span', { class: 'name' }, one.group)), el('div', { class: 'dots', 'aria-hidden': 'true' }, dots)),
       el('div', { class: 'soft small' }, where),
@@ -260,7 +311,7 @@
       one.leaderless !== 'no leader' && one.leaderless && el('p', { class: 'soft small' }, one.leaderless),
       el('table', {}, el('thead', {}, el('tr', {}, heads.map(text =>
         el('th', { scope: 'col', class: text === 'Last seen' || text === 'Lag' ? 'num' : '' }, text)))),
-      el('tbody', {}, one.peers.map(row => peer(one, row)))),
+      el('tbody', {}, one.peers.map(peer))),
       one.more_peers > 0 && el('p', { class: 'soft small' }, `and ${one.more_peers} more peers`));
   };
   const groups = () => {
@@ -275,7 +326,8 @@
 
   const spans = [['10 min', 6e5], ['1 h', 36e5], ['24 h', 864e5], ['7 d', 6048e5]];
   let chosen = 0;
-  const date = at => new Date(at).toLocaleString([], { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
+  const dateFormat = new Intl.DateTimeFormat([], { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
+  const date = at => (Number.isNaN(new Date(at).getTime()) ? '?' : dateFormat.format(new Date(at)));
   const gravity = record => (record.fired && record.severity === 'critical' ? 'critical' : 'warning');
   // Each time that an incident was open has its own times, cause, severity and impact.
   const periods = record => record.periods.map((period, place) => {
@@ -313,7 +365,7 @@
     const harm = record.impact ? harms(record.impact).filter(([, count]) => count > 0) : [];
     const facts = [record.check, status.counts.groups > 1 && `group ${record.group}`, record.cause && causeText(record.cause),
       ...(record.lost || []), ...harm.map(([term, count]) => `${term.toLowerCase()}: ${record.impact.complete ? '' : 'at least '}${count}`)];
-    return el('li', {}, el('time', { class: 'soft small', title: record.since, datetime: record.since }, date(record.since)),
+    return el('li', { 'data-key': `${record.incident} ${record.since}` }, el('time', { class: 'soft small', title: record.since, datetime: record.since }, date(record.since)),
       el('span', {}, pill(gravity(record).toUpperCase(), gravity(record))),
       el('span', { class: 'what', title: record.summary }, withNames(record.summary.split('; ')[0]), el('div', { class: 'soft small' }, lasted, facts.map(fact => fact && ` · ${fact}`))));
   };
@@ -325,7 +377,7 @@
     const records = all.filter(record => end(record) >= now() - span).reverse();
     const choice = ([label, ms]) => {
       const button = el('button', { type: 'button', 'aria-pressed': String(ms === span), 'data-key': `span ${ms}` }, label);
-      button.addEventListener('click', () => { chosen = ms; soon(); });
+      button.addEventListener('click', () => { chosen = ms; draw(); });
       return button;
     };
     // What is open stands at the top of the page.
@@ -340,13 +392,12 @@
   const recent = () => {
     if (!status.recent.length) return [];
     const line = one => {
-      const over = one.state === 'resolved' && one.reason !== 'removed';
-      const lost = one.reason === 'forgotten' || one.reason === 'displaced';
-      const word = over ? (lost ? 'UNKNOWN' : 'OK') : one.state === 'firing' && one.severity === 'critical' ? 'CRITICAL' : 'WARNING';
+      // A past event says nothing about the present, so none is green. An older watcher's events have no `status`.
+      const label = one.status && one.status !== 'OK' ? pill(one.status, tone(one.status)) : pill(one.state.toUpperCase(), 'neutral');
       const at = new Date(Date.parse(one.at));
       const time = Number.isNaN(at.getTime()) ? one.at : at.toLocaleTimeString([], { hourCycle: 'h23' });
-      return el('li', {}, el('time', { class: 'soft small', title: one.at, datetime: one.at }, time),
-        el('span', {}, pill(word, tone(word))), el('span', { class: 'what' }, withNames(one.summary)));
+      return el('li', { 'data-key': `${one.incident} ${one.seq}` }, el('time', { class: 'soft small', title: one.at, datetime: one.at }, time),
+        el('span', {}, label), el('span', { class: 'what' }, withNames(one.summary)));
     };
     const events = el('ol', { class: 'events' }, status.recent.map(line));
     // Those of open incidents repeat what stands above them.
@@ -363,7 +414,7 @@
   };
   const watchers = () => {
     if (!(status.watchers?.length > 1)) return [];
-    const row = one => el('tr', {},
+    const row = one => el('tr', { 'data-key': one.instance },
       el('td', {}, serverName('b', one.host || '?'), one.instance === status.watcher.instance && ' (this page)'),
       el('td', { class: 'verdict' }, one.role === 'active' ? pill('active', 'ok') : words(one.role)),
       el('td', { class: 'wide', 'data-label': 'Name' }, one.name),
@@ -377,7 +428,7 @@
   };
   const watcher = () => {
     const one = status.watcher;
-    const fact = (term, value, bad) => el('div', {}, el('dt', {}, term), el('dd', { class: bad ? 'bad' : '' }, value));
+    const fact = (term, value, bad) => el('div', { 'data-key': term }, el('dt', {}, term), el('dd', { class: bad ? 'bad' : '' }, value));
     const p = one.publishing;
     const results = { all_heard: 'finished', quiet: 'no more replies', deadline: 'timed out', full: 'too many replies', denied: 'permission denied' };
     const troubles = p ? [p.lost > 0 && fact('Events lost', p.lost, true), p.unsaved && fact('State file', 'cannot be written', true),
@@ -398,82 +449,67 @@
       details('counters', 'Counters', counters))];
   };
 
-  // Draws what has changed, and leaves the focus where it was.
+  const sections = { incidents, assets, groups, history, recent, notes, watchers, watcher };
   const draw = () => {
-    waiting = false;
-    const focused = document.activeElement && document.activeElement.dataset.key;
-    byId('head').replaceChildren(...[].concat(head()).filter(Boolean));
-    if (status) {
-      const parts = {
-        incidents: [incidents, [status.incidents, status.counts, status.epoch.heard === 0]], groups: [groups, [status.groups, status.counts, rejected]],
-        assets: [assets, status.assets], watchers: [watchers, status.watchers],
-        history: [history, [status.history?.incidents, chosen, Math.floor(now() / 5000)]],
-        recent: [recent, [status.recent, status.incidents.length]], notes: [notes, [status.notes, status.groups, status.epoch.missing, status.epoch.expected - status.epoch.heard]], watcher: [watcher, [status.watcher, status.epoch]],
-      };
-      for (const [id, [make, of]] of Object.entries(parts)) {
-        const text = JSON.stringify([of, [...shortNames].sort()]);
-        if (drawn[id] === text) continue;
-        drawn[id] = text;
-        const node = document.createDocumentFragment();
-        add(node, make());
-        byId(id).replaceChildren(node);
-      }
-    } else {
-      // What was shown before is the past.
-      for (const id of Object.keys(drawn)) byId(id).replaceChildren();
-      drawn = {};
-    }
-    if (focused) for (const node of document.querySelectorAll('[data-key]')) if (node.dataset.key === focused) { node.focus({ preventScroll: true }); break; }
+    const show = (id, content) => {
+      const wanted = el('div', {}, content);
+      wanted.normalize();
+      patch(byId(id), wanted);
+    };
+    show('head', head());
+    for (const [id, make] of Object.entries(sections)) show(id, status && make());
   };
-  const soon = () => {
-    if (waiting || document.hidden) return;
-    waiting = true;
-    requestAnimationFrame(draw);
-  };
-  const stale = () => link === 'lost' || (status !== null && performance.now() - heard > Math.max(10000, 4 * status.interval_ms));
-  let wasStale = false;
-  setInterval(() => {
-    if (document.hidden) return;
-    if (stale() !== wasStale) { wasStale = !wasStale; soon(); }
-    document.querySelectorAll('time[data-at]').forEach(tick);
-  }, 1000);
-  document.addEventListener('visibilitychange', soon);
+  const stale = () => isUnreachable || (status !== null && performance.now() - heard > Math.max(10000, 4 * status.interval_ms));
 
-  const take = text => {
-    let next;
-    try { next = JSON.parse(text); } catch { return; }
-    // A reserve repeats the last state that it got.
+  const take = (next, rejection) => {
+    // A request between two polls gets the same status again, and a reserve repeats the last one that it got.
     const repeats = next !== null && next.timestamp === status?.timestamp;
     if (!repeats) heard = performance.now();
     status = next;
-    rejected = forPeople.rejections[next ? next.credentials_rejected : announced];
-    announced = '';
-    if (next === null) return soon();
+    rejected = forPeople.rejections[rejection];
+    if (next === null) return;
     outageAdvice = next.outage_advice ?? outageAdvice;
     shortNames = shortNamesOf(status.groups);
-    const keys = new Set(status.groups.flatMap(one => one.peers.map(peer => `peer ${one.group} ${peer.id}`)).concat(status.incidents.flatMap(one => [`steps ${one.incident}`, `reasons ${one.incident}`])));
-    opened = new Set([...opened].filter(key => keys.has(key) || !/^(peer|steps|reasons) /.test(key)));
     const at = Date.parse(status.timestamp);
     if (!repeats && !Number.isNaN(at)) offset = at - Date.now();
-    soon();
   };
-  let source = null;
-  const connect = () => {
-    source = new EventSource('events');
-    source.addEventListener('rejection', event => { announced = JSON.parse(event.data); });
-    source.addEventListener('status', event => { link = 'up'; take(event.data); });
-    source.addEventListener('error', () => {
-      // metawatch ends every stream after an hour, and the browser opens the next one after 2 s.
-      setTimeout(() => {
-        if (source.readyState === EventSource.OPEN) return;
-        link = 'lost';
-        soon();
-      }, 3000);
-      // A refusal ends the source for good; after a lost connection it comes back by itself.
-      if (source.readyState === EventSource.CLOSED) setTimeout(connect, 5000);
-    });
+  // Takes the data that is embedded in a copy of this page.
+  const takePage = page => {
+    const embedded = id => page.getElementById(id).textContent;
+    const next = JSON.parse(embedded('status'));
+    outageAdvice = JSON.parse(embedded('outage'));
+    take(next, next ? next.credentials_rejected : embedded('rejection'));
   };
-  take(byId('status').textContent);
+
+  // The page polls, because an event stream can go silent unnoticed, and holds one of a browser's six connections.
+  const REFRESH_MS = 1000, HIDDEN_REFRESH_MS = 5000, TIMEOUT_MS = 10000, UNREACHABLE_AFTER_MS = 3000;
+  const get = async path => {
+    // `fetch` refuses a URL with credentials, which the page's own may have.
+    const response = await fetch(new URL(path, location.origin + location.pathname), { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
+    if (!response.ok) throw new Error(`status ${response.status}`);
+    return response.text();
+  };
+  let answered = performance.now(), timer = null;
+  const refresh = async () => {
+    clearTimeout(timer);
+    timer = null;
+    try {
+      const next = JSON.parse(await get('status.json'));
+      // Without a status, only the page says whether the credentials are rejected.
+      if (next) take(next, next.credentials_rejected);
+      else takePage(new DOMParser().parseFromString(await get(''), 'text/html'));
+      answered = performance.now();
+      isUnreachable = false;
+    } catch {
+      isUnreachable = performance.now() - answered > UNREACHABLE_AFTER_MS;
+    }
+    timer = setTimeout(refresh, document.hidden ? HIDDEN_REFRESH_MS : REFRESH_MS);
+    draw();
+  };
+  // There is no timer during a request. The ages must advance even if that request hangs.
+  setInterval(() => { if (timer === null) draw(); }, REFRESH_MS);
+  document.addEventListener('visibilitychange', () => { if (timer !== null && !document.hidden) refresh(); });
+  takePage(document);
+  timer = setTimeout(refresh, REFRESH_MS);
   draw();
-  connect();
 })();

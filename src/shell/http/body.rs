@@ -17,9 +17,9 @@ use crate::present::status_document::StatusDocument;
 
 /// After this long without an update, an SSE comment is sent to keep the connection alive.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-/// How long an event stream lasts. After that, the browser opens another one.
+/// How long an event stream lasts. After that, an `EventSource` opens another one.
 const STREAM_MAX: Duration = Duration::from_hours(1);
-/// Tells a browser to wait 2,000 ms before it reconnects.
+/// Tells an `EventSource` to wait 2,000 ms before it reconnects.
 const RETRY: &str = "retry: 2000\n\n";
 
 /// A complete body, or a stream of server-sent events.
