@@ -164,7 +164,8 @@ fn outputs_agree_for_every_check() {
             watcher.cluster.epoch(|number, now, timeout| process.plan(number, now, timeout))
         };
         let gathered = poll(&watcher.pipeline);
-        let step = watcher.pipeline.step(&gathered);
+        let input = Input { gate_reports: Some(&watcher.gate_reports), ..Input::from(&gathered) };
+        let step = watcher.pipeline.step(input);
         checks.extend(compare(&watcher.pipeline, &step, poll));
     }
     assert_eq!(checks, CHECKS.iter().map(|check| check.code.to_owned()).collect());
