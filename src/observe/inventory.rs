@@ -48,6 +48,9 @@ pub(crate) fn is_too_large(view: &ClusterView) -> bool {
 /// The inventories of all meta groups, by group key.
 pub(crate) type Inventories = BTreeMap<Name, Inventory>;
 
+/// Streams, each as its account's ID and its name.
+type StreamSet = BTreeSet<(Arc<str>, Arc<str>)>;
+
 /// The inventory of one meta group. It is cheap to clone.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Inventory {
@@ -57,6 +60,12 @@ pub(crate) struct Inventory {
     pub(crate) hosts: BTreeMap<PeerId, ReplicaHost>,
     pub(crate) placements: Arc<[Placement]>,
     pub(crate) accounts: Arc<AccountNames>,
+    /// The streams that have or may have interest retention; `None` if a release before 2.1.0 took the inventory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) interest_streams: Option<Arc<StreamSet>>,
+    /// When a stream last stopped having interest retention, as it does while a repair protects it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) interest_ended_ns: Option<i64>,
     /// Whether `RAFTZ` was unavailable, so that Raft groups may have stale voters that `JSZ` doesn't show.
     #[serde(default)]
     pub(crate) voters_unchecked: bool,
@@ -201,6 +210,9 @@ pub(crate) struct ReplicaHost {
     /// How many accounts had JetStream enabled on the peer when it last listed its assets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) accounts: Option<u64>,
+    /// The peer's version when it last listed its assets; `None` if a release before 2.1.0 listed them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<Name>,
     /// The peer's version, if it has an R1 file stream that this version can empty when it starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unsafe_version: Option<Name>,
@@ -250,6 +262,11 @@ impl Placement {
     pub(crate) fn totals(&self) -> (u64, u64) {
         let count = |names: &AssetNames| names.values().map(|names| names.len() as u64).sum::<u64>();
         (count(&self.streams), self.consumers.values().map(count).sum())
+    }
+
+    /// Returns the IDs of the accounts that have streams here.
+    pub(crate) fn accounts(&self) -> impl Iterator<Item = &str> {
+        self.streams.keys().map(|id| &**id)
     }
 
     pub(crate) fn stream_keys(&self) -> impl Iterator<Item = AssetKey> + '_ {

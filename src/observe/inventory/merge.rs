@@ -32,6 +32,10 @@ impl Inventory {
             (placement.totals() != (0, 0)).then_some(placement)
         });
         self.placements = self.placements.iter().cloned().chain(added).collect();
+        if !peers.is_empty() {
+            let both = self.interest_streams.as_deref().zip(other.interest_streams.as_deref());
+            self.interest_streams = both.map(|(ours, theirs)| Arc::new(ours | theirs));
+        }
         self.hosts.extend(hosts.into_iter().map(|(peer, host)| (*peer, host.clone())));
         for (id, name) in other.accounts.iter() {
             Arc::make_mut(&mut self.accounts).entry(id.clone()).or_insert_with(|| name.clone());

@@ -16,7 +16,7 @@ use data_loss::GoneStream;
 use super::losses::{EmptiedReplica, OrphanSearch, OrphanedStreams, SurvivorSearch};
 use super::{
     BROKEN_AFTER, CLOCK_MARGIN, CatchUpBacklog, ConsumersAhead, Inventory, LOSS_SHOWN, MessageLoss,
-    Placement, ReplicaHost, StreamRecords,
+    Placement, ReplicaHost, StreamRecords, StreamSet,
 };
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, between};
@@ -116,6 +116,11 @@ impl InventoryRefresh {
         for (key, placement) in streams.into_iter().filter(|(key, _)| !later.assets.contains_key(key)) {
             kept.extend(builder.add_unlisted_stream(&key, placement).then_some(key));
         }
+        let was_interest =
+            |stream: &_| self.before.interest_streams.as_ref().is_none_or(|it| it.contains(stream));
+        builder
+            .interest_streams
+            .extend(kept.iter().map(|it| (it.account.clone(), it.stream.clone())).filter(was_interest));
         let orphans = builder.record_deleted_orphans().map(Arc::new);
         builder.record_restart_losses();
         builder.keep_vanished_records();
@@ -178,6 +183,7 @@ struct InventoryBuilder<'a> {
     failed: BTreeMap<AssetKey, &'a Placement>,
     placements: BTreeMap<(BTreeSet<PeerId>, AssetCondition, Option<i64>), Placement>,
     accounts: AccountNames,
+    interest_streams: StreamSet,
     backlogs: BTreeMap<PeerId, CatchUpBacklog>,
     /// The servers of each stream that was listed by less than a quorum, so that its last sequence is unknown.
     uncompared: BTreeSet<PeerId>,
@@ -244,6 +250,7 @@ impl<'a> InventoryBuilder<'a> {
             unhealthy: unhealthy.collect(),
             placements: BTreeMap::new(),
             accounts: snapshot.accounts.clone(),
+            interest_streams: StreamSet::new(),
             backlogs: BTreeMap::new(),
             uncompared: BTreeSet::new(),
             records: StreamRecords::default(),
@@ -343,6 +350,9 @@ impl<'a> InventoryBuilder<'a> {
         if asset.key.consumer.is_none() {
             let Inventory { records, continuity, .. } = &self.refresh.before;
             self.survivors.add_listed(asset, records.before_recreation(asset), continuity.seen_ns);
+            if asset.is_interest {
+                self.interest_streams.insert((asset.key.account.clone(), asset.key.stream.clone()));
+            }
         }
         if [Some(Change::Created), Some(Change::Restoring)].contains(&asset.change) {
             return self.records.keep(asset.key, &self.refresh.before.records);
@@ -402,6 +412,7 @@ impl<'a> InventoryBuilder<'a> {
             could_not_write: conditions()
                 .any(|(_, it)| it.flaws.get(&peer).is_some_and(|it| it.cannot_write())),
             accounts: refresh.target(peer).and_then(|it| it.accounts),
+            version: refresh.target(peer).map(|it| it.version.clone()),
             // The server empties the stream when it catches up with the meta log, which can be after this refresh.
             returned_ns: returned_ns.filter(|ns| {
                 refresh.unsafe_version(peer).is_some() && between(*ns, self.now_ns) < BROKEN_AFTER
@@ -445,6 +456,10 @@ impl<'a> InventoryBuilder<'a> {
                 })
                 .collect(),
             accounts: Arc::new(self.accounts),
+            interest_ended_ns: (before.interest_streams.as_ref())
+                .and_then(|earlier| (!earlier.is_subset(&self.interest_streams)).then_some(taken_ns))
+                .or(before.interest_ended_ns),
+            interest_streams: Some(Arc::new(self.interest_streams)),
             voters_unchecked: self.voters_unchecked,
             health_unchecked: self.snapshot.faults.unchecked().collect(),
             skipped: self.snapshot.skipped.clone(),

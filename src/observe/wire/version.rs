@@ -22,6 +22,12 @@ pub(crate) fn release(text: &str) -> Option<(u32, u32)> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
+/// Whether a version is older than `bound`, such as `2.15` or `2.14.6`, or either is unreadable.
+pub(crate) fn may_precede(text: &str, bound: &str) -> bool {
+    let bound = version(bound).or_else(|| version(&format!("{bound}.0")));
+    version(text).zip(bound).is_none_or(|(version, bound)| version < bound)
+}
+
 /// Returns the major, minor and patch numbers, ignoring any pre-release suffix.
 fn numbers(text: &str) -> Option<(u32, u32, u32)> {
     version(text).map(|(major, minor, patch, _)| (major, minor, patch))
