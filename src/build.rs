@@ -13,20 +13,13 @@ use std::path::{Path, PathBuf};
 /// How many digits of the commit are shown.
 const DIGITS: usize = 10;
 /// The source paths whose changes make a release build read the commit again.
-const SOURCES: [&str; 3] = ["src", "Cargo.toml", "Cargo.lock"];
+const SOURCES: [&str; 4] = ["src", "docs", "Cargo.toml", "Cargo.lock"];
 /// The directories in `examples` that are embedded in the binary.
-const SHIPPED: [&str; 2] = ["deploy", "consumers"];
-/// The files in `docs` that `explain` prints, each with the variable that passes its path to the compiler. No
-/// other part of the manual triggers a rebuild.
-const EXPLAINED: [(&str, &str); 2] =
-    [("METAWATCH_RUNBOOK", "runbook.md"), ("METAWATCH_PROCEDURES", "procedures.md")];
+const SHIPPED: [&str; 3] = ["deploy", "consumers", "republish"];
 
 fn main() {
     println!("cargo:rerun-if-env-changed=METAWATCH_COMMIT");
     println!("cargo:rerun-if-changed=src/build.rs");
-    for (variable, file) in EXPLAINED {
-        println!("cargo:rustc-env={variable}={}", Path::new("docs").join(file).display());
-    }
     let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
     let given = env::var("METAWATCH_COMMIT").ok().and_then(|text| commit_in(&text));
     let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
@@ -49,8 +42,7 @@ fn packaged(root: &Path) -> Option<String> {
 /// may not trust the owner of the directory.
 fn checked_out(root: &Path) -> Option<String> {
     let shipped = SHIPPED.map(|dir| Path::new("examples").join(dir));
-    let explained = EXPLAINED.map(|(_, file)| Path::new("docs").join(file));
-    for source in SOURCES.map(PathBuf::from).into_iter().chain(shipped).chain(explained) {
+    for source in SOURCES.map(PathBuf::from).into_iter().chain(shipped) {
         println!("cargo:rerun-if-changed={}", source.display());
     }
     let git = root.join(".git");

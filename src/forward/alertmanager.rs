@@ -259,7 +259,8 @@ impl PostedStates {
             let start = if alert.since.wall_ns() > latest.wall_ns() { latest } else { alert.since };
             let (starts_at, ends_at) = (start.to_string(), end.to_string());
             let mut saved = alert.annotations.clone();
-            let link = saved.remove(TOPIC).and_then(|topic| runbook_url?.link(&topic));
+            let incident = alert.annotations.get("incident").map_or("", String::as_str);
+            let link = saved.remove(TOPIC).and_then(|topic| runbook_url?.link(&topic, incident));
             let annotations = PostedAnnotations { saved, runbook_url: link.clone() };
             Alert { labels: &alert.identity, annotations, starts_at, ends_at, generator_url: link }
         });

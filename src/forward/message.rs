@@ -145,7 +145,10 @@ impl Message {
 
     /// Adds the link to the runbook, if the alert is open.
     pub(crate) fn with_link(self, base: Option<&RunbookUrl>) -> Self {
-        Self { runbook_url: base.and_then(|base| base.link(&self.topic)).unwrap_or_default(), ..self }
+        Self {
+            runbook_url: base.and_then(|base| base.link(&self.topic, &self.incident)).unwrap_or_default(),
+            ..self
+        }
     }
 
     /// Creates a message from the fields that every kind of document has.

@@ -46,7 +46,11 @@ impl HistoryCursor {
     pub(super) fn query(&mut self, systems: &Systems, now: Stamp) -> HistoryQuery {
         self.next_query_at = Some(now.plus(QUERY_RETRY));
         let since = systems.iter().filter_map(|(_, system)| system.history_known_until).min();
-        HistoryQuery { since: since.map(|wall_ns| Stamp::at_wall(wall_ns, now).to_string()), events: true }
+        HistoryQuery {
+            since: since.map(|wall_ns| Stamp::at_wall(wall_ns, now).to_string()),
+            events: true,
+            situations: false,
+        }
     }
 
     /// Records the reply to a query, unless it is unusable. Returns the time from which its incidents must be

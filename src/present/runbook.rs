@@ -8,6 +8,9 @@
 pub(crate) mod html;
 mod link;
 mod markdown;
+mod names;
+mod passages;
+mod plan;
 
 use std::sync::LazyLock;
 
@@ -15,6 +18,9 @@ use crate::message::CauseKind;
 use crate::present::text::style::{Style, Tone, wrapped};
 pub(crate) use link::RunbookUrl;
 use link::Topic;
+pub(crate) use passages::Platform;
+use passages::unmarked;
+pub(crate) use plan::Plan;
 
 /// A file of the manual that is embedded in the program.
 #[derive(Clone, Copy)]
@@ -23,14 +29,24 @@ struct Guide {
     text: &'static str,
 }
 
-const ALERTS: Guide = Guide {
-    file: "runbook.md",
-    text: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("METAWATCH_RUNBOOK"))),
-};
-const PROCEDURES: Guide = Guide {
-    file: "procedures.md",
-    text: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("METAWATCH_PROCEDURES"))),
-};
+macro_rules! guide {
+    ($name:literal) => {
+        Guide {
+            file: concat!($name, ".md"),
+            text: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/", $name, ".md")),
+        }
+    };
+    ($($name:literal)*) => { &[$(guide!($name)),*] };
+}
+
+const ALERTS: Guide = guide!("runbook");
+const PROCEDURES: Guide = guide!("procedures");
+/// The rest of the manual, so that a reader can follow every link without access to the internet.
+const OTHER_GUIDES: &[Guide] = guide!(
+    "compatibility" "concepts" "connecting" "consumers" "events" "forwarding" "impact" "install" "kubernetes"
+    "leaf-nodes" "limits" "metrics" "permissions" "planned-stops" "restarting" "retiring" "start" "superclusters"
+    "troubleshooting" "views"
+);
 
 const ACTION: &str = "Action";
 /// The labels that begin the parts of an entry, in order. Alerts use the first three, and procedures the
@@ -120,10 +136,19 @@ impl RunbookEntry {
         serde_json::from_value(cause.into()).is_ok_and(|kind: CauseKind| kind.to_string() == cause)
     }
 
+    /// Returns the parts of the entry with all their passages.
+    fn blocks(&self, cause: Option<&str>) -> Vec<Block> {
+        let whole = |block| match block {
+            Block::Text { heading, text } => Block::Text { heading, text: unmarked(&text) },
+            Block::Causes => Block::Causes,
+        };
+        self.marked_blocks(cause).into_iter().map(whole).collect()
+    }
+
     /// Returns the parts of the entry, beginning with its title. Under each heading (Action first), the text for
     /// `cause` precedes the general text. If the entry has per-cause sections but no cause is given, the causes are
     /// listed instead of an action.
-    fn blocks(&self, cause: Option<&str>) -> Vec<Block> {
+    fn marked_blocks(&self, cause: Option<&str>) -> Vec<Block> {
         let block = |heading: &str, text: &str| Block::Text { heading: heading.into(), text: text.into() };
         let general = self.body.split("\n### ").next().unwrap_or_default();
         let section = self.section(cause);
@@ -153,15 +178,25 @@ impl RunbookEntry {
 
     /// Renders the entry for a terminal.
     pub(crate) fn text(&self, cause: Option<&str>, style: Style, columns: usize) -> String {
+        self.render(self.blocks(cause), style, columns, link_text)
+    }
+
+    fn render(
+        &self,
+        blocks: Vec<Block>,
+        style: Style,
+        columns: usize,
+        link: impl Fn(&str, &str) -> String,
+    ) -> String {
         let render = |block| match block {
             Block::Text { heading, text } => format!(
                 "{}\n{}",
                 style.paint(Tone::Strong, &heading),
-                markdown::render(&text, style, columns, link_text)
+                markdown::render(&text, style, columns, &link)
             ),
             Block::Causes => self.list_of_causes(style, columns),
         };
-        self.blocks(cause).into_iter().map(render).collect::<Vec<_>>().join("\n")
+        blocks.into_iter().map(render).collect::<Vec<_>>().join("\n")
     }
 
     /// Lists the causes, each with the first sentence about it.

@@ -16,6 +16,7 @@ use crate::base::code;
 use crate::base::rejection::Rejection;
 use crate::decide::alert::AlertTable;
 use crate::message::Severity;
+use crate::publish::history::Situation;
 
 /// The data behind the status page, `/status.json`, `/events` and `/metrics`.
 #[derive(Debug, Default)]
@@ -32,6 +33,7 @@ pub(crate) struct StatusDocument {
     pub(crate) numbers: Option<Numbers>,
     /// The group and peer ID of each peer that has a critical META_001 alert.
     pub(crate) critical: BTreeSet<(String, String)>,
+    pub(crate) situations: Vec<Situation>,
 }
 
 /// The content of the active watcher's status page. It is sent to reserve watchers, which don't poll and so

@@ -5,6 +5,7 @@
 //! have missed them.
 
 mod record;
+mod situation;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use crate::decide::alert::AlertTable;
 use crate::message::Severity;
 use crate::publish::event::Outgoing;
 pub(crate) use record::{Description, IncidentRecord};
+pub(crate) use situation::{Situation, StreamList};
 
 /// The maximum number of incidents in the history.
 const RECORDS_MAX: usize = 1_000;
@@ -45,6 +47,10 @@ pub(crate) struct HistoryQuery {
     pub(crate) since: Option<String>,
     /// Include the full events, and omit incidents whose events were not kept.
     pub(crate) events: bool,
+    /// Include what `metawatch explain --plan` needs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(skip)]
+    pub(crate) situations: bool,
 }
 
 /// Open and resolved incidents.
@@ -64,6 +70,10 @@ pub(crate) struct HistoryReply {
     pub(crate) incidents: Vec<IncidentRecord>,
     /// How many incidents were omitted to make the reply fit. The least severe are omitted first.
     pub(crate) left_out: usize,
+    /// Absent unless the request asked for them, and the watcher is release 2.1.0 or later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub(crate) situations: Option<Vec<Situation>>,
 }
 
 impl HistoryReply {
@@ -212,6 +222,7 @@ impl IncidentLog {
             interval_ms: None,
             incidents,
             left_out,
+            situations: None,
         })
     }
 }

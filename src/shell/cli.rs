@@ -157,8 +157,7 @@ pub(crate) struct SelectionFlags {
 }
 
 /// The commands that connect to no server. Their help does not show the connection flags.
-const OFFLINE: [&str; 8] =
-    ["demo", "replay", "schema", "completions", "man", "install-docs", "example", "explain"];
+const OFFLINE: [&str; 7] = ["demo", "replay", "schema", "completions", "man", "install-docs", "example"];
 
 /// The commands that report their result in the exit code. On an error they exit with [`UNKNOWN`], because
 /// Nagios reads 1 as WARNING.

@@ -187,7 +187,7 @@ impl Action {
             Self::OkToStop(args) => ok_to_stop::run(args, invocation, out),
             Self::History(args) => history::run(args, invocation, out),
             Self::Example(args) => example::run(args, out),
-            Self::Explain(args) => explain::run(args, out),
+            Self::Explain(args) => explain::run(args, invocation, out),
             Self::Schema(args) => schema::run(&args, out),
             Self::Completions { shell } => out.write(&docs::completions(shell)).map(|()| 0),
             Self::Man => out.write(&docs::manual()?).map(|()| 0),

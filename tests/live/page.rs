@@ -1,6 +1,7 @@
 //! The status page of `metawatch run --listen` in a browser, while a real cluster loses a server.
 
 mod access;
+mod plan;
 mod sidecars;
 
 use metawatch::subscriber::Status;

@@ -199,7 +199,7 @@ async def restore(operator: Operator) -> None:
     await create_missing_consumers(operator, output)
     # A page for deleted orphans blocks this for 10 minutes.
     await operator.await_catch_up(AFTER_A_LOSS)
-    await publish_again(operator, recreated, "recreated", is_backup=True)
+    await publish_again(operator, recreated, "recreated")
     for stream in re.findall(r"(?m)^INTEREST (\S+)", output):
         await operator.edit_one(stream, "--retention interest")
 

@@ -108,20 +108,21 @@ async def repair_network(operator: Operator) -> None:
     await operator.servers.run("nft delete table ip partition")
 
 
+async def is_peer(operator: Operator) -> bool:
+    group_table = (await ask_s1(operator, "metawatch view")).split("servers that are not in a meta group")[0]
+    if "PEER" not in group_table:
+        raise Failed(f"`view` shows no peers:\n{group_table}")
+    return "\n  s3 " in group_table
+
+
 async def remove(operator: Operator, fault: Step) -> None:
     """Removes s3 during a fault, and checks the ways in which the manual recognizes a removal."""
 
-    async def is_peer() -> bool:
-        group_table = (await ask_s1(operator, "metawatch view")).split("servers that are not in a meta group")[0]
-        if "PEER" not in group_table:
-            raise Failed(f"`view` shows no peers:\n{group_table}")
-        return "\n  s3 " in group_table
-
     async def is_no_peer() -> bool:
-        return not await is_peer()
+        return not await is_peer(operator)
 
     await fault(operator)
-    await until("`view` lists s3 as a peer", is_peer)
+    await until("`view` lists s3 as a peer", partial(is_peer, operator))
     remove_peer = f"nats --server {operator.servers.urls[0]} server cluster peer-remove s3 --force"
     await operator.servers.insist(remove_peer, "admin")
     await asyncio.sleep(15)
@@ -144,7 +145,7 @@ async def recover(operator: Operator, saved: str, last_acknowledged: int, delete
         if not state["messages"] == state["last_seq"] >= last_acknowledged:
             raise Failed(f"{last_acknowledged} messages were acknowledged, but the saved store has {state}")
         operator.notes.append(f"the saved store has all {last_acknowledged} acknowledged messages of {BUSY}")
-    await operator.await_catch_up(AFTER_A_LOSS)
+    await until("`view` lists s3 as a peer again", partial(is_peer, operator), 600)
     streams = [stream for stream in operator.streams(replicas=1) if stream.name not in deleted]
     for stream in streams:
         stream.is_paused = True
@@ -152,6 +153,7 @@ async def recover(operator: Operator, saved: str, last_acknowledged: int, delete
     for stream in streams:
         await publish_again(operator, stream.name, f"{saved}/APP/streams/{stream.name}")
         stream.is_paused = False
+    await operator.await_catch_up(AFTER_A_LOSS)
 
 
 async def rejoin(operator: Operator, fault: Step) -> None:
@@ -203,7 +205,10 @@ async def rejoin_in_a_pod(operator: Operator, reconnects: bool = False) -> None:
     await servers.start("s3")
     if not reconnects:
         await repair_network(operator)
-    [saved] = servers.store("s3").glob("old-*")
+    _, output = await in_pod(operator, block("rejoin", "old.tgz").replace("/data", "s3"))
+    if "complete" not in output:
+        raise Failed(output)
+    [saved] = servers.store("s3").parent.glob("old-*")
     await recover(operator, str(saved), last_acknowledged, set())
 
 

@@ -1,6 +1,6 @@
 """Tests `republish.py` on a server that has lost its latest messages: republishing.py NATS_SERVER
 
-The copies are loaded with the commands of `load-copy`. It needs the `nats` CLI, and takes about a minute.
+The copies are read with `--copy`, from the server of `load-copy`. It needs the `nats` CLI, and takes about a minute.
 """
 
 import asyncio

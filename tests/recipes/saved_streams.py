@@ -19,6 +19,14 @@ from servers import HOST, Failed, Servers, until
 # Python can run the directory of the modules too. The `live` tests name the file that `metawatch example` prints.
 SCRIPT = Path(os.environ.get("REPUBLISH_SCRIPT") or Path(__file__).resolve().parents[2] / "examples/republish")
 CHOICES = ("--gaps publish", "--repeats publish", "--skip-unreadable")
+# Puts a saved stream's messages and consumers into the store of the standalone server, where `--copy` expects them.
+SWAP_BLOCKS = """
+reader stream add '{stream}' --subjects 'unused.{stream}' --defaults
+kill $!; wait $!
+stream='reader/jetstream/$G/streams/{stream}'
+cp -r '{saved}/obs' "$stream/saved-obs"
+rm -r "$stream/msgs" && cp -r '{saved}/msgs' "$stream" || exit
+"""
 
 
 async def message(application: Application, stream: str, **selector: object) -> dict[str, Any]:
@@ -43,11 +51,10 @@ async def publish(application: Application, subject: str, payload: bytes, header
 @contextlib.asynccontextmanager
 async def reader(servers: Servers, stream: str, saved: str, is_backup: bool = False) -> AsyncIterator[Application]:
     """Loads a stream's directory or backup into a standalone server, and connects to that."""
-    commands = block("load-copy", "nats-server").replace("127.0.0.1", HOST)
-    if is_backup:
-        commands += f"reader backup restore stream {saved} --replicas 1"
-    else:
-        commands += block("load-copy", "SAVED", NAME=stream, SAVED=saved)
+    commands = block("load-copy", "nats-server", DIRECTORY=saved).replace("127.0.0.1", HOST)
+    if not is_backup:
+        start = commands.split("reader backup restore")[0]
+        commands = start + SWAP_BLOCKS.format(stream=stream, saved=saved) + start
     loading = shlex.quote(f"{commands}\nstatus=$?; echo $! > reader.pid; exit $status")
     try:
         await servers.run(f'PATH="{servers.binary.parent}:$PATH" bash -c {loading} >> reader.log 2>&1', "app")
@@ -78,8 +85,7 @@ def script_on(servers: Servers, directory: str, options: str = "") -> str:
 async def later_subjects(operator: Operator, stream: str, saved: str) -> list[str]:
     """Returns the subject of each message that the script's preview lists as later, even if it then refuses."""
     servers = operator.servers
-    async with reader(servers, stream, saved):
-        _, output = await servers.attempt(script(stream), "app")
+    _, output = await servers.attempt(script_on(servers, saved, stream), "app")
     if f"listed in {stream}.preview" not in output:
         raise Failed(output)
     return [json.loads(line.split()[2]) for line in (servers.folder / f"{stream}.preview").read_text().splitlines()]
@@ -96,10 +102,9 @@ async def publish_with_choices(operator: Operator, command: str) -> str:
     return await operator.servers.run(f"{command} {choices}", "app")
 
 
-async def publish_again(operator: Operator, stream: str, saved: str, is_backup: bool = False) -> int:
+async def publish_again(operator: Operator, stream: str, saved: str) -> int:
     """Runs the script, and returns how many messages it has published."""
-    async with reader(operator.servers, stream, saved, is_backup):
-        output = await publish_with_choices(operator, script(stream, "--publish"))
+    output = await publish_with_choices(operator, script_on(operator.servers, saved, f"{stream} --publish"))
     return sum(map(int, re.findall(r"(?m)^Published (\d+)", output)))
 
 

@@ -33,14 +33,14 @@ fn link(harness: &Harness) -> String {
 fn link_follows_the_cause() {
     let mut harness = linking(BASE);
     for (seq, cause, explain, expected) in [
-        (1, "replaced", "", "META_001.replaced#ghost-replaced"),
+        (1, "replaced", "", "META_001.replaced.a#ghost-replaced"),
         (
             2,
             "jetstream_disabled",
             "metawatch explain META_001 cannot_write",
-            "META_001.cannot_write#cannot_write",
+            "META_001.cannot_write.a#cannot_write",
         ),
-        (3, "new|cause>", "", "META_001#meta_001-a-peer-is-offline"),
+        (3, "new|cause>", "", "META_001..a#meta_001-a-peer-is-offline"),
     ] {
         let mut raw = json!(event("a", seq, State::Firing));
         (raw["cause"]["kind"], raw["explain"]) = (cause.into(), explain.into());
@@ -56,7 +56,7 @@ fn link_does_not_depend_on_the_wording_of_the_command() {
     (raw["topic"], raw["explain"]) = ("cannot_write".into(), "read the runbook".into());
     harness.raw(&raw);
     harness.post(|_| OK);
-    assert_eq!(link(&harness), format!("{BASE}/runbook.md?topic=META_001.cannot_write#cannot_write"));
+    assert_eq!(link(&harness), format!("{BASE}/runbook.md?topic=META_001.cannot_write.a#cannot_write"));
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn alert_that_was_saved_without_a_topic_keeps_its_link() {
     let mut harness = linking(BASE);
     harness.forward.restore(serde_json::from_str(&old).unwrap(), at(0));
     harness.post(|_| OK);
-    assert_eq!(link(&harness), format!("{BASE}/runbook.md?topic=META_001.cannot_write#cannot_write"));
+    assert_eq!(link(&harness), format!("{BASE}/runbook.md?topic=META_001.cannot_write.a#cannot_write"));
     assert!(harness.posts.iter().all(|(_, post)| !post.body.contains(r#""topic""#)));
 }
 

@@ -121,10 +121,12 @@
     copied = { text, label, until: performance.now() + 1500 };
     draw();
   };
-  // The runbook page that shows what a `metawatch explain` command prints. Any other text has none.
-  const pageOf = text => {
+  // The runbook page that shows what a `metawatch explain` command prints, or its plan for an incident. Any other
+  // text has none.
+  const pageOf = (text, incident) => {
     const [, name, cause] = /^metawatch explain ([\w-]+)(?: (\w+))?$/.exec(text) || [];
-    return name && `runbook.md?topic=${name}${cause ? `.${cause}` : ''}`;
+    const parts = incident ? [name, cause, encodeURIComponent(incident)] : [name, cause].filter(Boolean);
+    return name && `runbook.md?topic=${parts.join('.')}`;
   };
   const code = text => el('code', {}, pageOf(text) ? el('a', { href: pageOf(text) }, text) : text);
   const command = text => {
@@ -210,7 +212,7 @@
     const further = all.splice(UNFOLDED_STEPS);
     return [el('ol', { class: kind }, all),
       further.length > 0 && details('steps', plural(further.length, 'more step'), el('ol', { start: UNFOLDED_STEPS + 1 }, further)),
-      el('a', { class: 'entry', href: pageOf(explain(one)) || 'runbook.md' }, 'Open the runbook entry')];
+      el('a', { class: 'entry', href: pageOf(explain(one), one.incident) || 'runbook.md' }, 'Open the runbook entry')];
   };
   const about = one => el('div', { class: 'soft small' }, age(one.since, 'open for '), ` · ${one.check}`,
     status.counts.groups > 1 && ` · group ${one.group}`, one.flaps > 0 && ` · fired ${one.flaps + 1} times in a row`,

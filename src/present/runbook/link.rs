@@ -2,11 +2,15 @@
 //!
 //! A link is `BASE/runbook.md?topic=META_001.crashed#ANCHOR`. A host of Markdown files ignores the query and
 //! scrolls to the anchor. The status page never sees the anchor, and shows only the topic in the query. There is a
-//! single parameter so that a link has no `&`, which chats and templates would have to escape.
+//! single parameter so that a link has no `&`, which chats and templates would have to escape. In a notification, it
+//! continues with a dot and the incident's ID, even if the cause is empty, and the status page then shows the plan.
 
 use std::sync::Arc;
 
 use super::{ALERTS, RunbookEntry, entries, find, markdown};
+
+/// The longest incident ID in a link. Watchers generate 22 characters.
+const ID_MAX: usize = 64;
 
 /// An entry, and the cause to show if the entry has a section for it.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +31,9 @@ impl Topic {
     /// Returns the topic that a link in the manual leads to; `None` if it leads to no heading of an entry.
     pub(super) fn at(target: &str) -> Option<Self> {
         let (file, anchor) = target.split_once('#')?;
+        if let Some((_, name)) = file.split_once("?topic=") {
+            return Self::parse(name, '.');
+        }
         let with_heading = entries().filter(|entry| entry.row_action.is_none());
         with_heading.filter(|entry| file.is_empty() || file == entry.file).find_map(|entry| {
             if markdown::anchor(entry.heading) == anchor {
@@ -45,8 +52,12 @@ impl Topic {
 
     /// Returns the link to this topic, relative to the manual's directory or to the status page.
     pub(super) fn link(&self) -> String {
+        self.link_to(&self.name('.'))
+    }
+
+    fn link_to(&self, query: &str) -> String {
         let heading = self.entry.section(self.cause).map_or(self.entry.heading, |(heading, _)| heading);
-        format!("{}?topic={}#{}", self.entry.file, self.name('.'), markdown::anchor(heading))
+        format!("{}?topic={query}#{}", self.entry.file, markdown::anchor(heading))
     }
 }
 
@@ -71,10 +82,18 @@ impl RunbookUrl {
     }
 
     /// Returns the link to a topic such as `META_001 crashed`, or to the whole runbook if this release lacks it.
-    /// Nothing from `topic` is copied into the link, so an event can't make a receiver reject it.
-    pub(crate) fn link(&self, topic: &str) -> Option<String> {
-        let known = Topic::parse(topic, ' ').map_or_else(|| ALERTS.file.to_owned(), |topic| topic.link());
-        (!topic.is_empty()).then(|| self.join(&known))
+    /// Only a watcher's valid incident ID is copied into the link, so an event can't make a receiver reject it.
+    pub(crate) fn link(&self, topic: &str, incident: &str) -> Option<String> {
+        let is_id =
+            (1..=ID_MAX).contains(&incident.len()) && incident.chars().all(|it| it.is_ascii_alphanumeric());
+        let link = match Topic::parse(topic, ' ') {
+            Some(topic @ Topic { entry, cause }) if is_id => {
+                topic.link_to(&format!("{}.{}.{incident}", entry.code, cause.unwrap_or_default()))
+            }
+            Some(topic) => topic.link(),
+            None => ALERTS.file.to_owned(),
+        };
+        (!topic.is_empty()).then(|| self.join(&link))
     }
 
     pub(super) fn join(&self, relative: &str) -> String {
@@ -98,10 +117,17 @@ mod tests {
             ("restart", "procedures.md?topic=restart#restart-what-a-restart-can-cost"),
             ("META_999 crashed", "runbook.md"),
         ] {
-            let link = base.link(words);
+            let link = base.link(words, "");
             assert_eq!(link, Some(format!("https://example.org/ops/{expected}")));
         }
-        assert_eq!(base.link(""), None);
+        assert_eq!(base.link("", ""), None);
+        for (words, incident, query) in [
+            ("META_001 replaced", "7hQ2", "=META_001.replaced.7hQ2#"),
+            ("META_006 too_few_members", "7hQ2", "=META_006..7hQ2#"),
+            ("META_001 replaced", "7h&Q2>", "=META_001.replaced#"),
+        ] {
+            assert!(base.link(words, incident).unwrap().contains(query), "{query}");
+        }
     }
 
     #[test]

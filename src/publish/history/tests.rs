@@ -97,7 +97,13 @@ fn pruning_drops_warnings_and_old_incidents() {
     let warnings = (0..RECORDS_MAX).map(|number| event(&format!("w{number}"), 3, Suspected));
     let mut log = log_of([event("a", 1, Firing), event("a", 2, Resolved)].into_iter().chain(warnings));
     let request = |since: &str, events, limit| {
-        log.reply_to(&HistoryQuery { since: Some(since.to_owned()), events }, limit, None, at(10)).unwrap()
+        log.reply_to(
+            &HistoryQuery { since: Some(since.to_owned()), events, situations: false },
+            limit,
+            None,
+            at(10),
+        )
+        .unwrap()
     };
     assert_eq!(request("9s", false, 1 << 20).incidents.len(), RECORDS_MAX);
     assert_eq!(request("7s", false, 1 << 20).incidents.len(), RECORDS_MAX - 1);
@@ -221,7 +227,7 @@ fn outage_keeps_longest_lasting_cause() {
             open.last().unwrap().event.summary,
             "while it is open, the last cause holds"
         );
-        let query = HistoryQuery { since: None, events: true };
+        let query = HistoryQuery { events: true, ..HistoryQuery::default() };
         let shown = serde_json::json!(stale.reply_to(&query, 1 << 20, None, at(end)).unwrap());
         assert!(shown["incidents"][0]["causes"].is_null());
         assert_eq!(shown["incidents"][0]["events"].as_object().unwrap().len(), 1);

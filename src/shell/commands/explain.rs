@@ -2,9 +2,14 @@
 
 use clap::Args;
 
+use super::Invocation;
+use super::history::fetch_from_majority;
+use super::runtime::block_on;
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::text::printable;
-use crate::present::runbook::{self, RunbookEntry, entries};
+use crate::present::runbook::{self, Plan, Platform, RunbookEntry, entries};
+use crate::publish::history::{HistoryQuery, Situation};
+use crate::shell::cli::values;
 use crate::shell::terminal::report::Out;
 
 pub(super) const HELP: &str = "\
@@ -13,8 +18,16 @@ Examples:
   metawatch explain META_006
   metawatch explain MetawatchPeerOffline
   metawatch explain META_001 crashed
-  metawatch explain restart";
+  metawatch explain restart
+  metawatch explain --context system --plan hosts
+  metawatch explain --context system --plan kubernetes lost-store INCIDENT
 
+Only --plan connects to NATS. It asks a watcher, and prints the steps for one
+incident, with its names and without what doesn't apply to your cluster. Give
+an incident's ID in place of the alert or the cause to choose the incident.
+Otherwise it takes the worst open one, or else the latest.";
+
+const WITHOUT_PLAN: &str = "omit --plan and the incident to read the general entry";
 /// The maximum width on a terminal, because longer lines are hard to read.
 const COLUMNS_MAX: usize = 100;
 /// The line width when the output goes to a pipe or a file.
@@ -26,17 +39,58 @@ pub(crate) struct ExplainArgs {
     code: Option<String>,
     /// The cause that the alert names, such as crashed; omit it to list the causes
     cause: Option<String>,
+    /// Print the plan for an open or recent incident, for servers on `hosts` or on `kubernetes`
+    #[arg(long, value_name = "WHERE", value_parser = platform)]
+    plan: Option<Platform>,
+    /// Subject prefix of the watchers (their --prefix)
+    #[arg(long, env = "METAWATCH_PREFIX")]
+    #[arg(value_name = "SUBJECT", default_value = crate::message::PREFIX, value_parser = values::prefix)]
+    #[arg(hide_short_help = true)]
+    prefix: String,
 }
 
-pub(super) fn run(args: ExplainArgs, out: &mut Out) -> Result<u8, Failure> {
+fn platform(text: &str) -> Result<Platform, &'static str> {
+    Platform::parse(text).ok_or("expected hosts or kubernetes")
+}
+
+pub(super) fn run(args: ExplainArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
+    let columns = out.columns().map_or(COLUMNS, |columns| columns.min(COLUMNS_MAX));
+    if let Some(platform) = args.plan {
+        let words = Vec::from_iter([&args.code, &args.cause].into_iter().flatten().map(String::as_str));
+        let situations = situations(invocation, &args.prefix)?;
+        let plan = Plan::choose(&situations, &words, platform).ok_or_else(|| no_plan(&words))?;
+        let mut text = plan.text(out.style, columns);
+        for other in situations.iter().filter(|it| it.is_open && it.ids != plan.situation.ids) {
+            let (summary, id) = (printable(&other.summary), other.ids.first().map_or("", String::as_str));
+            text += &format!(
+                "\nAlso open: {summary}\n  metawatch explain {} --plan {}\n",
+                printable(id),
+                platform.as_str()
+            );
+        }
+        return out.write(&text).map(|()| 0);
+    }
     let Some(code) = args.code else { return out.write(&list()).map(|()| 0) };
     let entry = find(&code)?;
     let cause = args.cause.map(|cause| cause.to_lowercase());
     if let Some(cause) = cause.as_deref().filter(|cause| !entry.covers(cause)) {
         return Err(unknown_cause(entry, cause));
     }
-    let columns = out.columns().map_or(COLUMNS, |columns| columns.min(COLUMNS_MAX));
     out.write(&entry.text(cause.as_deref(), out.style, columns)).map(|()| 0)
+}
+
+fn situations(invocation: &Invocation<'_>, prefix: &str) -> Result<Vec<Situation>, Failure> {
+    // Of the history itself, only the open incidents are needed, which show whether the watcher sees a leader.
+    let query = HistoryQuery { since: Some("1s".to_owned()), events: false, situations: true };
+    let reply = block_on(fetch_from_majority(&invocation.config()?, prefix, &query))?;
+    reply.situations.ok_or_else(|| {
+        Failure::new(FailureKind::NoReply, "the watcher is too old to make a plan", WITHOUT_PLAN)
+    })
+}
+
+fn no_plan(words: &[&str]) -> Failure {
+    let what = format!("the watcher has no open or recent incident {}", printable(&words.join(" ")));
+    Failure::new(FailureKind::Config, what.trim_end(), WITHOUT_PLAN)
 }
 
 fn list() -> String {

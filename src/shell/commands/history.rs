@@ -72,7 +72,7 @@ pub(super) fn run(args: HistoryArgs, invocation: &Invocation<'_>, out: &mut Out)
     let reply = block_on(fetch_from_majority(
         &invocation.config()?,
         &prefix,
-        &HistoryQuery { since, events: false },
+        &HistoryQuery { since, ..HistoryQuery::default() },
     ))?;
     if reply.has_lost_quorum() {
         report::warn(
@@ -95,7 +95,7 @@ pub(super) fn run(args: HistoryArgs, invocation: &Invocation<'_>, out: &mut Out)
 
 /// Fetches the history, and prefers a watcher that has a meta leader. The minority side of a partition may have no
 /// watcher, or one that has missed what the majority did.
-async fn fetch_from_majority(
+pub(super) async fn fetch_from_majority(
     config: &ConnectConfig,
     prefix: &str,
     query: &HistoryQuery,

@@ -153,6 +153,7 @@ impl StatusPage {
             relayed: self.relayed.as_ref().map(|(_, relayed)| Arc::clone(relayed)),
             numbers: Some(numbers),
             critical: critical_peers(daemon.pipeline().alert_table()),
+            situations: daemon.situations(now),
             ..document
         });
     }

@@ -57,7 +57,7 @@ mod tests {
 
     fn link(text: &str) -> Result<Option<String>, String> {
         let base = parse(Some(&text.into())).map_err(|failure| failure.to_string())?;
-        Ok(base.and_then(|base| base.link("NEW")))
+        Ok(base.and_then(|base| base.link("NEW", "")))
     }
 
     #[test]

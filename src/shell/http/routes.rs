@@ -32,11 +32,19 @@ const HTML: &str = "text/html; charset=utf-8";
 
 struct Route {
     path: &'static str,
-    response: fn(&Site, &HeaderMap, &Uri) -> Response<ResponseBody>,
+    response: fn(&Site, &Visit<'_>) -> Response<ResponseBody>,
     /// Whether any host may read the route, as scrapers, probes and the phone of whoever is paged must. Except for
     /// browsers, they may use any `Host` header, such as the name of a service or pod. The response must not name a
-    /// stream, a consumer or an account.
+    /// stream, a consumer or an account, unless the client may read the status page too.
     is_public: bool,
+}
+
+/// A request that may be answered.
+struct Visit<'a> {
+    headers: &'a HeaderMap,
+    uri: &'a Uri,
+    /// Whether the same client would be given the status page.
+    may_read_status: bool,
 }
 
 const ROUTES: [Route; 8] = [
@@ -105,35 +113,35 @@ impl Site {
         if uri.path_and_query().is_some_and(|path| path.as_str().len() > PATH_MAX) {
             return plain(StatusCode::URI_TOO_LONG, "this path is too long\n");
         }
-        let route = ROUTES.iter().find(|route| route.path == uri.path());
+        let path = if runbook::html::is_served(file_of(uri)) { "/runbook.md" } else { uri.path() };
+        let route = ROUTES.iter().find(|route| route.path == path);
         // Only the connection's address shows where a client is, because the client chooses its headers.
-        if route.is_some_and(|route| !route.is_public)
-            && !access::may_read_status(peer, self.listen, &self.hosts)
-        {
+        let is_allowed_peer = access::may_read_status(peer, self.listen, &self.hosts);
+        if route.is_some_and(|route| !route.is_public) && !is_allowed_peer {
             let text = "the status page is served only to the watcher's own host. Use an SSH tunnel or kubectl port-forward, or allow other hosts with --listen-host\n";
             return plain(StatusCode::FORBIDDEN, text);
         }
-        let named = request.headers().get(header::HOST).map(|host| host.to_str().unwrap_or_default());
-        let named = uri.authority().map(|authority| authority.as_str()).or(named);
-        match named {
-            // The `Host` check prevents DNS rebinding, which only affects browsers. Scrapers and probes can
-            // therefore skip it, and so can HTTP/1.0 requests without a `Host`, which no browser sends.
-            _ if route.is_some_and(|route| route.is_public) && !is_from_browser(request.headers()) => {}
-            None if request.version() == Version::HTTP_10 => {}
-            Some(host) if access::is_our_host(host, &self.hosts) => {}
-            _ => {
-                let text = "this host name is not allowed. Use the IP address or localhost, or allow the name with --listen-host\n";
-                return plain(StatusCode::MISDIRECTED_REQUEST, text);
-            }
+        let headers = request.headers();
+        let named = headers.get(header::HOST).map(|host| host.to_str().unwrap_or_default());
+        // The `Host` check prevents DNS rebinding, which only affects browsers. Scrapers and probes can
+        // therefore skip it, and so can HTTP/1.0 requests without a `Host`, which no browser sends.
+        let is_allowed_name = match uri.authority().map(|authority| authority.as_str()).or(named) {
+            Some(host) => access::is_our_host(host, &self.hosts),
+            None => request.version() == Version::HTTP_10,
+        };
+        if !is_allowed_name && (is_from_browser(headers) || route.is_none_or(|route| !route.is_public)) {
+            let text = "this host name is not allowed. Use the IP address or localhost, or allow the name with --listen-host\n";
+            return plain(StatusCode::MISDIRECTED_REQUEST, text);
         }
+        let visit = &Visit { headers, uri, may_read_status: is_allowed_peer && is_allowed_name };
         let Some(route) = route else {
             let paths = ROUTES.map(|route| route.path).join(" ");
             return plain(StatusCode::NOT_FOUND, format!("not found. Available paths: {paths}\n"));
         };
         match *request.method() {
-            Method::GET => (route.response)(self, request.headers(), uri),
+            Method::GET => (route.response)(self, visit),
             Method::HEAD => {
-                let mut response = (route.response)(self, request.headers(), uri);
+                let mut response = (route.response)(self, visit);
                 if matches!(response.body(), Either::Right(_)) {
                     *response.body_mut() = Either::Left(Full::default());
                 }
@@ -147,29 +155,30 @@ impl Site {
         }
     }
 
-    fn page(&self, _: &HeaderMap, _: &Uri) -> Response<ResponseBody> {
+    fn page(&self, _: &Visit<'_>) -> Response<ResponseBody> {
         let snapshot = Arc::clone(&self.snapshots.borrow());
         let now_ns = self.clock.now().wall_ns();
         let page = snapshot.document.page(now_ns);
         full_response(StatusCode::OK, HTML, page)
     }
 
-    fn runbook(&self, _: &HeaderMap, uri: &Uri) -> Response<ResponseBody> {
-        let mut query = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
-        let topic = query.find(|(name, _)| name == "topic");
-        match topic.map(|(_, topic)| runbook::html::topic_page(&topic)) {
-            Some(Some(page)) => full_response(StatusCode::OK, HTML, page),
-            Some(None) => full_response(StatusCode::NOT_FOUND, HTML, runbook::html::index_page(true)),
-            None => full_response(StatusCode::OK, HTML, runbook::html::index_page(false)),
+    fn runbook(&self, visit: &Visit<'_>) -> Response<ResponseBody> {
+        let query = url::form_urlencoded::parse(visit.uri.query().unwrap_or_default().as_bytes());
+        let parameter = |wanted: &str| Some(query.clone().find(|(name, _)| name == wanted)?.1.into_owned());
+        let snapshot = Arc::clone(&self.snapshots.borrow());
+        let situations = if visit.may_read_status { &snapshot.document.situations[..] } else { &[] };
+        match runbook::html::page_at(file_of(visit.uri), parameter, situations) {
+            Ok(page) => full_response(StatusCode::OK, HTML, page),
+            Err(page) => full_response(StatusCode::NOT_FOUND, HTML, page),
         }
     }
 
-    fn document(&self, _: &HeaderMap, _: &Uri) -> Response<ResponseBody> {
+    fn document(&self, _: &Visit<'_>) -> Response<ResponseBody> {
         let document = self.snapshots.borrow().json();
         full_response(StatusCode::OK, "application/json", document)
     }
 
-    fn metrics(&self, headers: &HeaderMap, _: &Uri) -> Response<ResponseBody> {
+    fn metrics(&self, Visit { headers, .. }: &Visit<'_>) -> Response<ResponseBody> {
         let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|accept| accept.to_str().ok());
         let format = Format::accepted(&accepted.collect::<Vec<_>>().join(","));
         let ready = self.check_vitals(vitals::readiness).is_ok();
@@ -177,11 +186,11 @@ impl Site {
         full_response(StatusCode::OK, format.content_type(), snapshot.metrics(format, ready))
     }
 
-    fn health(&self, _: &HeaderMap, _: &Uri) -> Response<ResponseBody> {
+    fn health(&self, _: &Visit<'_>) -> Response<ResponseBody> {
         probe_response(self.check_vitals(vitals::health))
     }
 
-    fn readiness(&self, _: &HeaderMap, _: &Uri) -> Response<ResponseBody> {
+    fn readiness(&self, _: &Visit<'_>) -> Response<ResponseBody> {
         let rejection = self.snapshots.borrow().document.rejection;
         let reason = |why| rejection.map_or(why, |rejection| rejection.headline("metawatch"));
         probe_response(self.check_vitals(vitals::readiness).map_err(reason))
@@ -194,9 +203,9 @@ impl Site {
         check(last.as_ref().map(|(_, vitals)| vitals), age)
     }
 
-    fn events(&self, _: &HeaderMap, _: &Uri) -> Response<ResponseBody> {
+    fn events(&self, _: &Visit<'_>) -> Response<ResponseBody> {
         let Ok(permit) = Arc::clone(&self.streams).try_acquire_owned() else {
-            let mut response = plain(StatusCode::SERVICE_UNAVAILABLE, "too many status pages are open\n");
+            let mut response = plain(StatusCode::SERVICE_UNAVAILABLE, "too many event streams are open\n");
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("5"));
             return response;
         };
@@ -204,6 +213,10 @@ impl Site {
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
         response
     }
+}
+
+fn file_of(uri: &Uri) -> &str {
+    uri.path().strip_prefix('/').unwrap_or_default()
 }
 
 /// Whether the request may come from a browser. Every browser sends `Accept-Language`, and a web page can't
@@ -240,9 +253,10 @@ fn full_response(
 fn policy() -> HeaderValue {
     let hash = |text: &str| STANDARD.encode(Sha256::digest(text.as_bytes()));
     let policy = format!(
-        "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; img-src data:; connect-src 'self'; base-uri \
-         'none'; form-action 'none'; frame-ancestors 'none'",
+        "default-src 'none'; script-src 'sha256-{}' 'sha256-{}'; style-src 'sha256-{}'; img-src data:; connect-src \
+         'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
         hash(page::SCRIPT),
+        hash(runbook::html::SCRIPT),
         hash(page::STYLE)
     );
     // The conversion can't fail, because the policy is plain ASCII. To be safe, the fallback policy blocks

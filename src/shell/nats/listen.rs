@@ -170,7 +170,8 @@ pub(crate) async fn listen(
 /// `link` if permission is denied, so that the request isn't repeated.
 async fn fetch(link: &mut Option<FailoverHandle>, prefix: &str) -> Vec<IncidentRecord> {
     let Some(failover_handle) = link else { return Vec::new() };
-    let (subject, body) = request(prefix, &HistoryQuery { since: Some("1h".to_owned()), events: true });
+    let (subject, body) =
+        request(prefix, &HistoryQuery { since: Some("1h".to_owned()), events: true, situations: false });
     let reply = query_watcher::<HistoryReply>(failover_handle, subject, body).await;
     if matches!(reply, Err(NoResponse::NoPermission)) {
         let hint = format!("allow this user to publish to {prefix}.alerts, and subscribe to its inbox");

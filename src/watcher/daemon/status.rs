@@ -13,7 +13,7 @@ use crate::present::assessment::{Assessment, reasons};
 use crate::present::status::numbers::{LeaderChanges, Numbers, Seen};
 use crate::present::status::vitals::Vitals;
 use crate::present::status::{Limits, PublishingStatus, RecentEvents, StatusContext, SystemStatus, Totals};
-use crate::publish::history::{HistoryQuery, HistoryReply, InvalidTime};
+use crate::publish::history::{HistoryQuery, HistoryReply, InvalidTime, Situation};
 use crate::watcher::election::Role;
 
 /// A poll result is shown as current for this long, or for four poll intervals if that is longer. Heartbeats
@@ -158,7 +158,13 @@ impl Daemon {
         now: Stamp,
     ) -> Result<HistoryReply, InvalidTime> {
         let reply = self.history.reply_to(query, limit, self.pipeline.system(), now)?;
-        Ok(HistoryReply { interval_ms: Some(millis(self.pipeline.interval())), ..reply })
+        let situations = query.situations.then(|| self.situations(now));
+        Ok(HistoryReply { interval_ms: Some(millis(self.pipeline.interval())), situations, ..reply })
+    }
+
+    /// Returns what the plans of the open and recent incidents are made from.
+    pub(crate) fn situations(&self, now: Stamp) -> Vec<Situation> {
+        self.history.situations(self.current(now).map(|step| (&step.view, &step.assets)), now)
     }
 
     fn publishing(&self) -> PublishingStatus {

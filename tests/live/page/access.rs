@@ -26,7 +26,13 @@ async fn request(from: &str, to: SocketAddr, method: &str, path: &str) -> String
     request_with(from, to, method, path, "Host: localhost\r\nX-Forwarded-For: 127.0.0.1").await
 }
 
-async fn request_with(from: &str, to: SocketAddr, method: &str, path: &str, headers: &str) -> String {
+pub(super) async fn request_with(
+    from: &str,
+    to: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &str,
+) -> String {
     let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.unwrap();
     socket.bind((from.parse::<IpAddr>().unwrap(), 0).into()).unwrap();
     let Ok(mut stream) = socket.connect(to).await else { return String::new() };

@@ -75,6 +75,7 @@ async fn quick_start_delivers_crash_notification() {
     assert!(commands("docs/permissions.md").contains(&reload), "{reload}");
     let contexts = [("system", context(&steps.next().unwrap(), &cluster))];
     let mut running = Vec::new();
+    let plan = steps.next_back().unwrap();
     for step in steps {
         // Only the ports differ from the guide.
         let step =
@@ -102,4 +103,6 @@ async fn quick_start_delivers_crash_notification() {
         String::from_utf8_lossy(&output.stdout).contains("start the server with the same name"),
         "{output:?}"
     );
+    let output = shell(dir.path(), &contexts, &plan).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("prod: s3 "), "{output:?}");
 }
