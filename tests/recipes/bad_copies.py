@@ -56,7 +56,7 @@ async def restore_after_the_start(operator: Operator, is_partial: bool = False) 
     await fail_and_save(operator, ("s3",))
     for stream in r1_streams:
         stream.is_paused = True
-    await operator.gate("s3")
+    await operator.servers.run(block("write-error", "failing_disk"))
     # The consumers' files reach the disk but the messages don't, which leaves the consumers ahead.
     await repair(operator, "s3", tuple(f"jetstream/APP/streams/{stream.name}/obs" for stream in damaged))
     await finish(operator, has_lost_messages=True)
@@ -81,7 +81,7 @@ async def restore_beside_publishers(operator: Operator) -> None:
     async with busy(operator) as traffic:
         await fail_and_save(operator, ("s3",))
         traffic.keys = KEYS // 2
-        await operator.gate("s3")
+        await operator.servers.run(block("write-error", "failing_disk"))
         await repair(operator, "s3", ())
         await application.writes_again()
         await finish(operator, has_lost_messages=True)

@@ -79,7 +79,8 @@ async def rejoin_after_running_standalone(operator: Operator) -> None:
         servers.processes["s3"].send_signal(signal.SIGHUP)
         listed = re.findall(r"(?m)^APP/streams/(.*)", await servers.run(block("standalone", "request", **values)))
         impact = json.loads(await servers.run("metawatch impact --format json 2>/dev/null"))
-        belonging = {it["stream"] for it in impact["unavailable"] if "consumer" not in it and not it["online"]}
+        down = impact["unavailable"] + impact.get("possibly_unavailable", [])
+        belonging = {it["stream"] for it in down if "consumer" not in it and it["replicas"] == 1}
         if set(listed) - belonging != {stream.name for stream in declared[1:]}:
             raise Failed(f"s3 lists {listed}, and `impact` says that {belonging} belong there")
         await servers.stop("s3")

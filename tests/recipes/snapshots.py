@@ -60,7 +60,7 @@ async def rebuild_the_replica_ahead(operator: Operator) -> None:
     await until("s3 is ahead of the others", is_ahead)
     async with operator.protecting_consumers():
         logs = [f"s3/jetstream/SYS/_js_/{group}" for group in (await servers.run(RAFT_GROUPS, "app")).split()]
-        await operator.gate(f"s3 --ignore APP/{STREAM}")
+        await operator.gate(f"s3 --ignore APP/{STREAM}", AFTER_A_LOSS)
         await servers.stop("s3")
         await servers.run(f"mkdir saved && mv s3/jetstream/APP/streams/{STREAM} {' '.join(logs)} saved")
         await servers.start("s3")
