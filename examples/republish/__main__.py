@@ -17,6 +17,10 @@ Without --publish, it changes nothing on the servers. It reads the whole stream 
 that the cluster lacks in STREAM.preview. It records its progress in STREAM.progress, so use the same directory to
 resume, and for every copy of a stream.
 
+Unless you name a stream, it only publishes to one that has certainly lost messages: its last sequence is below the
+copy's, or it has used one of the copy's sequences for another message. Any other stream that lacks messages is LEFT OUT,
+because a queue that has finished its jobs looks the same as one that has lost them and then finished others.
+
 Messages get new sequences and times, so their max_age and TTL begin again. They keep their headers, except
 Nats-Expected-*, Nats-Batch-*, Nats-Scheduler and Nats-Schedule-Next. They get new Nats-Expected-* headers, which keep
 out duplicates, and Metawatch-Origin, by which a later run recognizes them.
@@ -24,16 +28,19 @@ out duplicates, and Metawatch-Origin, by which a later run recognizes them.
 A key is only overwritten if the cluster's value is certainly older. If the sequences don't show that, the timestamps
 must differ by more than 10 seconds, so the servers' clocks must be closer than that. Check the keys that it skips.
 
-It exits with 1 if it refuses, needs a decision, is interrupted, or has published messages out of order.
+It exits with 1 if it refuses, needs a decision, leaves out a stream, is interrupted, or has published
+messages out of order.
 """
 
 import argparse
 import asyncio
 import os
 import re
+import shlex
 import shutil
 import signal
 import sys
+from collections import Counter
 from pathlib import Path
 
 import nats
@@ -42,11 +49,11 @@ from comparing import compare
 from journal import Progress
 from judging import judge, leave_out_doubts, newest_by_subject
 from loading import load, select_streams
-from messages import DOUBTFUL, NO_ROLLUP, PUBLISH
+from messages import DOUBTFUL, GAP, NO_ROLLUP, PUBLISH, REPEAT, UNPROVEN
 from nats.aio.client import Client
 from obstacles import find_obstacles
 from publishing import publish
-from reporting import FAILED, Row, save_values, show, show_table
+from reporting import FAILED, LEFT_OUT, Row, save_values, show, show_table
 from store_files import is_acknowledged, read_consumer
 from streams import Stream, check_name, cluster_options, connect
 
@@ -90,6 +97,12 @@ async def recover(copy: Stream, stream: Stream, saved_consumers: Path, arguments
     plan = [(message, verdict) for message, verdict in verdicts if verdict in (PUBLISH, NO_ROLLUP)]
     show(stream.name, verdicts, plan, fork)
     row.to_publish, row.to_skip = len(plan), len(verdicts) - len(plan)
+    counts = Counter(verdict for _, verdict in verdicts)
+    if unproven := counts[UNPROVEN]:
+        row.notes.append(f"no evidence of loss for {unproven} messages; to publish them, add {shlex.quote(stream.name)}")
+    for option, choice, verdict in (("--gaps", arguments.gaps, GAP), ("--repeats", arguments.repeats, REPEAT)):
+        if choice and counts[verdict]:
+            row.notes.append(f"{option} skip left out {counts[verdict]}")
     if plan and not fork.shared and not stream.is_keyed():
         row.notes.append("consumers may get messages again")
     if doubtful := [it for it, verdict in verdicts if verdict == DOUBTFUL]:
@@ -104,7 +117,9 @@ async def recover(copy: Stream, stream: Stream, saved_consumers: Path, arguments
     if obstacles:
         row.notes[:0] = dict.fromkeys(f"see {it}" for it in re.findall(r"add (--[a-z-]+)", "\n".join(obstacles)))
         raise Stop("\n  ".join([f"cannot publish to {stream.name}:", *obstacles]))
-    if not plan:
+    if unproven:
+        row.result = LEFT_OUT
+    elif not plan:
         print("There is nothing to publish.")
         row.result = "nothing to publish"
     elif not arguments.publish:
@@ -138,8 +153,18 @@ async def recover_directory(cluster: Client, parallel: int, arguments: argparse.
             print(f"FAILED: {error}")
     print()
     show_table(rows)
+    problems = []
     if failed := [it.name for it in rows if it.result == FAILED]:
-        raise Stop(f"the reasons are above for these streams: {', '.join(failed)}")
+        problems.append(f"the reasons are above for these streams: {shlex.join(failed)}")
+    if left_out := [it.name for it in rows if it.result == LEFT_OUT]:
+        problems.append(
+            f"these streams were left out: {shlex.join(left_out)}\n"
+            "  They lack messages of the copy, which they may have lost, or else consumed or deleted.\n"
+            "  If a stream kept a healthy replica throughout, it needs nothing. If it may have lost messages, as an R1\n"
+            "  stream on the failed server does, run this again with its name."
+        )
+    if problems:
+        raise Stop("\n  ".join(problems))
 
 
 async def run(arguments: argparse.Namespace) -> None:
@@ -167,7 +192,7 @@ async def run(arguments: argparse.Namespace) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
-    add("streams", nargs="*", metavar="STREAM", help="only these streams. A bucket's stream is KV_BUCKET")
+    add("streams", nargs="*", metavar="STREAM", help="only these, even without evidence of a loss. A bucket is KV_BUCKET")
     source = parser.add_mutually_exclusive_group().add_argument
     source("--from", dest="directory", type=Path, metavar="DIRECTORY", help="a saved store or a backup")
     source("--copy", default="nats://127.0.0.1:4333", metavar="URL", help="your own standalone server (%(default)s)")

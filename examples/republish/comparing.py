@@ -22,6 +22,8 @@ class Comparison:
     own: dict[int, Identity] = field(default_factory=dict)
     # The cluster's messages by sequence.
     held: dict[int, Message] = field(default_factory=dict)
+    # Whether the cluster has certainly lost messages. If not, it may have lost them, or consumed or deleted them.
+    shows_loss: bool = False
 
 
 async def read_copy(copy: Stream, start: int) -> tuple[list[Message], set[int]]:
@@ -104,6 +106,12 @@ async def compare(copy: Stream, stream: Stream, progress: Progress, arguments: a
             result.recovered.add(message.sequence)
         else:
             result.missing.append(message)
+    # A stream never moves its sequence back or uses one twice. Publishing can hide both, so an earlier run counts too.
+    result.shows_loss = (
+        stream.state["last_seq"] < copy.state["last_seq"]
+        or any(it.sequence in held for it in result.missing)
+        or bool(result.recovered)
+    )
     # Damage to the copy does no harm where the cluster has the message.
     if unreadable := unreadable - {it for it in held if it <= progress.fork.shared}:
         copy.damage.append(f"these messages are unreadable: {ranges(unreadable, None)}")

@@ -19,6 +19,7 @@ from messages import (
     REMOVED,
     REPEAT,
     SOURCED,
+    UNPROVEN,
     Fork,
     Identity,
     Message,
@@ -121,8 +122,14 @@ def leave_out_doubts(
     wanted = [it for it, verdict in verdicts if verdict in (PUBLISH, NO_ROLLUP)]
     gaps = {it.sequence for it in wanted if it.sequence <= fork.shared}
     repeats = possible_repeats(stream, comparison, fork, wanted)
+    skips = dict.fromkeys(gaps if arguments.gaps == "skip" else (), GAP)
+    skips |= dict.fromkeys(repeats if arguments.repeats == "skip" else (), REPEAT)
+    if not comparison.shows_loss and stream.name not in arguments.streams:
+        skips = {it.sequence: UNPROVEN for it in wanted} | skips
+        return [(it, skips.get(it.sequence, verdict)) for it, verdict in verdicts], []
     questions = []
     if gaps and not arguments.gaps:
+        skips |= dict.fromkeys(gaps, GAP)
         questions.append(
             f"the cluster lacks {len(gaps)} messages before the last one that both have: {ranges(gaps)}. If it has lost"
             " them, add --gaps publish, which appends them. If they were deleted or consumed, add --gaps skip"
@@ -139,6 +146,4 @@ def leave_out_doubts(
         known = {it for it in (*comparison.held, *comparison.own) if it > fork.shared}
         if len(known) < stream.state["last_seq"] - fork.shared:
             print("If a run in another directory has published some of these, consumers may have processed them.")
-    skips = dict.fromkeys(gaps if arguments.gaps != "publish" else (), GAP)
-    skips |= dict.fromkeys(repeats if arguments.repeats == "skip" else (), REPEAT)
     return [(it, skips.get(it.sequence, verdict)) for it, verdict in verdicts], questions

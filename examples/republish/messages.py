@@ -26,6 +26,7 @@ SOURCED = "skip, because it was sourced from another stream"
 REMOVED = "skip, because the stream's limits or a rollup have removed it"
 GAP = "skip, because it may have been deleted or consumed. See --gaps"
 REPEAT = "skip, because consumers may have processed it. See --repeats"
+UNPROVEN = "skip, because nothing shows that the cluster has lost it. Name the stream to publish it"
 
 
 @dataclass(slots=True)

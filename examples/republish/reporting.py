@@ -9,6 +9,7 @@ from messages import Fork, Message, Verdicts
 from streams import Stream
 
 FAILED = "FAILED"
+LEFT_OUT = "LEFT OUT"
 
 
 def describe(message: Message) -> str:

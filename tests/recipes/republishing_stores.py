@@ -1,4 +1,4 @@
-"""Tests `republish.py --from` on a store and on backups of a cluster: republishing_stores.py NATS_SERVER"""
+"""Tests `republish.py --from` on a store and on backups of a cluster: republishing_stores.py NATS_SERVER [CHECK...]"""
 
 import asyncio
 import contextlib
@@ -186,17 +186,109 @@ async def check_termination(scene: Scene) -> None:
     assert not (await servers.attempt(f"kill -0 {pid.read_text()}"))[0]
 
 
-CHECKS = (check_store, check_backups, check_moved_directory, check_damage, check_refusals, check_termination)
+async def check_busy_cluster(scene: Scene) -> None:
+    """s3 crashes under traffic and returns without its store, so only its R1 streams lose messages."""
+    servers, on_s3 = scene.servers, {"num_replicas": 1, "placement": {"tags": ["s3"]}}
+    configs: dict[str, dict[str, Any]] = {
+        "EVENTS": {"num_replicas": 3, "retention": "interest"},
+        "TASKS": {"num_replicas": 3, "retention": "workqueue"},
+        "R1_LOG": on_s3,
+        "R1_IDLE": on_s3 | {"retention": "workqueue"},
+        "R1_$TASKS": on_s3 | {"retention": "workqueue"},
+    }
+    healthy, is_running = ("EVENTS", "TASKS"), True
+
+    async def finish_jobs(name: str, count: int) -> None:
+        for _ in range(count):
+            await scene.put(name, b"new")
+            await scene.work(name, 1)
+
+    async def keep_busy() -> None:
+        while is_running:
+            for name in healthy:
+                await finish_jobs(name, 1)
+            await asyncio.sleep(0.05)
+
+    async def has_backlog() -> bool:
+        blocks = [servers.store("s3") / f"jetstream/APP/streams/{it}/msgs/1.blk" for it in configs]
+        return all(it.exists() and b"old 4" in it.read_bytes() for it in blocks)
+
+    async def has_leaders() -> bool:
+        infos = [await scene.app.ask(api) for it in configs for api in (f"STREAM.INFO.{it}", f"CONSUMER.INFO.{it}.worker")]
+        return all(it.get("cluster", {}).get("leader") for it in infos)
+
+    for name, config in configs.items():
+        await scene.app.insist(f"STREAM.CREATE.{name}", {"name": name, **config})
+        await scene.add_consumer(name)
+        for number in range(5):
+            await scene.put(name, b"old %d" % number)
+    await until("s3 has the backlog", has_backlog)
+    await servers.stop("s3", signal.SIGKILL)
+    await servers.run("mv s3 crashed && cd crashed/jetstream/APP/streams && rm -rf " + " ".join(STREAMS))
+    await servers.start("s3")
+    await until("every stream and consumer has a leader", has_leaders)
+    for name in healthy:
+        await scene.work(name, 5)
+    # Both pass the sequences of the copy. The queue is empty again, so it looks just like the healthy ones.
+    for name in ("R1_LOG", "R1_$TASKS"):
+        await finish_jobs(name, 8)
+
+    traffic = asyncio.create_task(keep_busy())
+    left_out = "0 5 LEFT OUT; no evidence of loss for 5 messages; to publish them, add"
+    rows = (f"{left_out} EVENTS", f"{left_out} TASKS", f"R1_$TASKS 5 0 {left_out} 'R1_$TASKS'")
+    try:
+        await expect(scene, "crashed", "", False, *rows, "R1_IDLE 5 0 5 0 ready", "R1_LOG 5 8 5 0 ready")
+    finally:
+        is_running = False
+        await traffic
+    before = [await scene.last(it) for it in healthy]
+    await expect(scene, "crashed", "--publish", False, *rows, "R1_IDLE 5 0 5 0 published 5", "R1_LOG 5 8 5 0 published 5")
+    assert (servers.folder / "TASKS.preview").read_text().count("skip, because nothing shows") == 5
+    # An answer that one stream needs must not release the others.
+    await expect(scene, "crashed", "--publish --gaps publish --repeats publish", False, *rows, "R1_LOG 5 13 0 0 nothing")
+    await expect(scene, "crashed", "--publish --repeats skip", True, "5 0 0 5 nothing to publish; --repeats skip left out 5")
+    assert not await payloads(scene, "R1_$TASKS")
+    await expect(scene, "crashed", "--publish 'R1_$TASKS'", True, "R1_$TASKS 5 0 5 0 published 5")
+    old = [b"old %d" % it for it in range(5)]
+    assert [await payloads(scene, it) for it in ("R1_IDLE", "R1_$TASKS", "R1_LOG")] == [old, old, [b"new"] * 8 + old]
+    assert [await scene.last(it) for it in healthy] == before
 
 
-async def main(binary: Path) -> None:
+async def check_resuming_without_names(scene: Scene) -> None:
+    """The first run takes the stream past the copy's sequences, which were the evidence of the loss."""
+    await empty(scene, "JOBS")
+    await scene.add_consumer("JOBS")
+    for _ in range(4):
+        await scene.put("jobs", b"new")
+    await scene.work("JOBS", 4)
+    config = {"name": "JOBS", "num_replicas": 3, **STREAMS["JOBS"]}
+    await scene.app.insist("STREAM.UPDATE.JOBS", config | {"max_msgs": 2, "discard": "new"})
+    await expect(scene, "backups/jobs", "--publish", False, "message 5 was rejected")
+    await scene.work("JOBS", 2)
+    await expect(scene, "backups/jobs", "--publish", True, "published 1")
+    assert await payloads(scene, "JOBS") == [b"4"]
+
+
+CHECKS = (
+    check_store,
+    check_backups,
+    check_moved_directory,
+    check_damage,
+    check_refusals,
+    check_termination,
+    check_resuming_without_names,
+    check_busy_cluster,
+)
+
+
+async def main(binary: Path, names: list[str]) -> None:
     servers = Servers(binary, Path(tempfile.mkdtemp(prefix="republishing-")), NAMES)
-    scene = Scene(servers)
+    scene, checks = Scene(servers), {it.__name__: it for it in CHECKS}
     try:
         await lose_streams(scene)
         before = await servers.run(CHECKSUMS)
-        for check in CHECKS:
-            await check(scene)
+        for name in names or checks:
+            await checks[name](scene)
         assert await servers.run(CHECKSUMS) == before, "the script has changed the copy"
         await scene.app.close()
     finally:
@@ -205,4 +297,4 @@ async def main(binary: Path) -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(main(Path(sys.argv[1]).resolve()))
+    asyncio.run(main(Path(sys.argv[1]).resolve(), sys.argv[2:]))
