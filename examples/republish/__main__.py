@@ -15,7 +15,7 @@ For TLS, set NATS_CA, NATS_CERT and NATS_KEY as needed. The contexts of the nats
 
 Without --publish, it changes nothing on the servers. It reads the whole stream on both sides, and lists each message
 that the cluster lacks in STREAM.preview. It records its progress in STREAM.progress, so use the same directory to
-resume, and for every copy of a stream.
+resume, and for every copy of a stream, but another directory for each account.
 
 Unless you name a stream, it only publishes to one that has certainly lost messages: its last sequence is below the
 copy's, or it has used one of the copy's sequences for another message. Any other stream that lacks messages is LEFT OUT,
@@ -69,11 +69,11 @@ async def recover(copy: Stream, stream: Stream, saved_consumers: Path, arguments
     await stream.refresh()
     row.in_cluster = stream.state["messages"]
     print(f"The copy has {copy.state['messages']} messages, and the cluster has {stream.state['messages']}.")
-    progress = Progress(Path(f"{stream.name}.progress"), stream.now, is_preview=not arguments.publish)
+    progress = Progress(stream, is_preview=not arguments.publish)
     comparison = await compare(copy, stream, progress, arguments)
     missing, fork = comparison.missing, progress.fork
     if fork.shared:
-        print(f"The last message that both have is {fork.shared}.")
+        print(f"The last message that both have stored is {fork.shared}.")
     elif missing:
         print("No message is in both, so the whole copy counts as later. Consumers may have processed some of it.")
     if comparison.recovered:
@@ -200,7 +200,7 @@ def main() -> None:
     add("--skip-acknowledged", action="store_true", help="skip acknowledged messages under limits retention too")
     add("--allow-discard", action="store_true", help="let a full stream delete its oldest messages")
     choices = ("publish", "skip")
-    add("--gaps", choices=choices, help="for messages that the cluster lacks before the last one that both have")
+    add("--gaps", choices=choices, help="for messages that the cluster lacks, up to the last one that both stored")
     add("--repeats", choices=choices, help="for later messages that the cluster's consumers may have processed")
     add("--unconfirmed", choices=choices, help="for messages that an interrupted run may have published")
     add("--skip-unreadable", action="store_true", help="publish what is readable in a damaged copy")

@@ -70,7 +70,8 @@ def is_replaced(stream: Stream, progress: Progress, held: dict[int, Message], on
 
     stored = progress.stored
     return (
-        stream.state["last_seq"] < max([*stored, *(it.sequence for it in once_shared)], default=0)
+        progress.is_of_another_stream
+        or stream.state["last_seq"] < max([*stored, *(it.sequence for it in once_shared)], default=0)
         or any(is_overwritten(*it) for it in stored.items())
         or any(held.get(it.sequence, it).time != it.time for it in once_shared)
     )
@@ -89,7 +90,10 @@ async def compare(copy: Stream, stream: Stream, progress: Progress, arguments: a
     earlier = [it for it in (*progress.comparisons, *progress.entries.values()) if (it["seq"], it["time"]) in identities]
     seen = {it for entry in earlier for first, last in entry.get("runs", []) for it in range(first, last + 1)}
     if is_replaced(stream, progress, held, [it for it in messages if it.sequence in seen]):
-        raise Stop(f"the stream was replaced or reset since {progress.path} was written. To start again, move that away")
+        raise Stop(
+            f"the stream was replaced or reset since {progress.path} was written, or that file belongs to a stream"
+            " in another account or cluster. To start again, move the file away, or use another directory"
+        )
     # Publishing can remove the messages that show the fork.
     progress.fork = max([*(Fork(*it["fork"]) for it in earlier), fork], key=lambda it: it.shared)
     await settle(copy, stream, progress, messages, arguments.unconfirmed)
@@ -97,10 +101,9 @@ async def compare(copy: Stream, stream: Stream, progress: Progress, arguments: a
     marked = {it.sequence: origin for it in held.values() if (origin := it.origin(stream.name)) != it.identity}
     present = {(it.origin(stream.name), it.subject) for it in held.values()}
     result = Comparison(own=progress.stored | marked, held=held)
-    last = stream.state["last_seq"], stream.state["last_ts"]
     for message in messages:
         twin, is_journaled = held.get(message.sequence), progress.event(message) in ("stored", "duplicate")
-        if message.sequence in seen or message.identity in (last, twin and twin.identity):
+        if message.sequence in seen or (twin and twin.identity == message.identity):
             result.shared.append(message)
         elif is_journaled or (message.origin(stream.name), message.subject) in present:
             result.recovered.add(message.sequence)

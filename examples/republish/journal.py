@@ -2,7 +2,6 @@
 
 import json
 import os
-from collections.abc import Callable
 from dataclasses import astuple
 from pathlib import Path
 
@@ -25,8 +24,9 @@ from streams import Stream
 class Progress:
     """A journal with a line before and after each publish, so that only the last batch can be in doubt."""
 
-    def __init__(self, path: Path, clock: Callable[[], float], is_preview: bool) -> None:
-        self.path, self.clock, self.is_preview = path, clock, is_preview
+    def __init__(self, stream: Stream, is_preview: bool) -> None:
+        path = Path(f"{stream.name}.progress")
+        self.path, self.stream, self.is_preview = path, stream, is_preview
         text = path.read_text() if path.exists() else ""
         # A full disk can cut off the last line.
         complete = text[: text.rfind("\n") + 1]
@@ -39,6 +39,8 @@ class Progress:
         # The message that the script has written at each sequence of the cluster.
         self.stored: dict[int, Identity] = {}
         self.fork = Fork(0, 0)
+        # Only the time of its creation distinguishes a drained queue from another of the same name.
+        self.is_of_another_stream = False
         try:
             self.remember([json.loads(line) for line in complete.splitlines()])
         except (ValueError, KeyError, TypeError) as error:
@@ -46,6 +48,7 @@ class Progress:
 
     def remember(self, entries: list[Json]) -> None:
         for entry in entries:
+            self.is_of_another_stream |= "created" in entry and entry["created"] != self.stream.created
             if entry["event"] == "compared":
                 self.comparisons.append(entry)
                 continue
@@ -56,7 +59,7 @@ class Progress:
                 del self.stored[entry["slot"]]
 
     def append(self, entries: list[Json]) -> None:
-        common = {"at": int(self.clock()), "fork": astuple(self.fork)}
+        common = {"at": int(self.stream.now()), "fork": astuple(self.fork), "created": self.stream.created}
         entries = [it | common for it in entries]
         if not self.is_preview:
             with self.path.open("a") as file:

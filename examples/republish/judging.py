@@ -31,8 +31,8 @@ from streams import Stream
 SECONDS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "": 1, "m": 60, "h": 3600}
 
 
-def ttl_of(message: Message) -> float:
-    parts = re.findall(r"([\d.]+)([a-zµ]*)", message.header("Nats-TTL"))
+def ttl_seconds(ttl: str) -> float:
+    parts = re.findall(r"([\d.]+)(ns|us|µs|ms|s|m|h|)", ttl)
     return sum(float(number) * SECONDS[unit] for number, unit in parts)
 
 
@@ -86,14 +86,15 @@ def judge(
         may_have_newer = current is not None and not fork.is_older(current.sequence, current.time, message)
         # An expired value must still replace the older ones of its key.
         replaces = stream.is_keyed() and (current is not None or revisions[message.subject] > 1)
-        is_too_old = 0 < max_age < now - written and message.header("Nats-TTL") != "never"
+        ttl = message.header("Nats-TTL") if stream.config.get("allow_msg_ttl") else ""
+        is_too_old = 0 < max_age < now - written and ttl.lower() != "never"
         if progress.event(message) == "skipped":
             yield message, progress.entries[message.identity]["verdict"]
         elif message.header("Nats-Stream-Source") and stream.config.get("sources"):
             yield message, SOURCED
         elif stream.is_keyed() and current and (skip := judge_key(message, current, own.get(current.sequence), fork)):
             yield message, skip
-        elif is_too_old or (0 < ttl_of(message) < now - written and not replaces):
+        elif is_too_old or (0 < ttl_seconds(ttl) < now - written and not replaces):
             yield message, EXPIRED
         elif message.sequence in done:
             yield message, ACKNOWLEDGED
@@ -112,7 +113,8 @@ def possible_repeats(stream: Stream, comparison: Comparison, fork: Fork, wanted:
     """
     taken = [it.sequence for it in comparison.missing if it.sequence > fork.shared and it.sequence in comparison.held]
     end = min([*taken, *(it for it in comparison.own if it > fork.shared), stream.state["last_seq"] + 1])
-    return set() if stream.is_keyed() else {it.sequence for it in wanted if fork.shared < it.sequence < end}
+    is_bucket = stream.is_keyed() and stream.config["retention"] == "limits"
+    return set() if is_bucket else {it.sequence for it in wanted if fork.shared < it.sequence < end}
 
 
 def leave_out_doubts(
@@ -131,8 +133,8 @@ def leave_out_doubts(
     if gaps and not arguments.gaps:
         skips |= dict.fromkeys(gaps, GAP)
         questions.append(
-            f"the cluster lacks {len(gaps)} messages before the last one that both have: {ranges(gaps)}. If it has lost"
-            " them, add --gaps publish, which appends them. If they were deleted or consumed, add --gaps skip"
+            f"the cluster lacks {len(gaps)} messages up to the last one that both have stored: {ranges(gaps)}. If it"
+            " has lost them, add --gaps publish, which appends them. If they were deleted or consumed, add --gaps skip"
         )
     if repeats:
         print(f"Consumers may have processed {len(repeats)} messages, whose sequences the cluster has used: {ranges(repeats)}.")

@@ -78,7 +78,7 @@ async def select_streams(cluster: Client, arguments: argparse.Namespace) -> list
                 " Connect as a user of that account, or add --account if it has another name now"
             )
         if others := sorted(accounts - {account}):
-            print(f"This covers the account {account}. Run it again as a user of each of: {', '.join(others)}.")
+            print(f"This covers the account {account}. Run it in another directory as a user of each of: {', '.join(others)}.")
         found = [it for it in found if it.account in (account, None)]
     if absent := set(arguments.streams) - {it.name for it in found}:
         raise Stop(f"{directory} has no stream {', '.join(sorted(absent))}")

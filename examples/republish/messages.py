@@ -63,7 +63,7 @@ class Message:
 class Fork:
     """Where the histories of the copy and the cluster part. Deleted messages can hide the exact sequence."""
 
-    # The last message that both have, or 0.
+    # The last message that both have stored, or 0.
     shared: int
     # The first sequence after that where the cluster's message cannot be one that the copy ever had.
     diverged: int

@@ -81,6 +81,8 @@ def message_obstacle(stream: Stream, consumers: list[Json], message: Message, ve
         return "would be transformed a second time. Remove the subject transform until you are done"
     if not any(matches(it, message.subject) for it in config.get("subjects") or []):
         return "is not on one of the stream's subjects. Add its subject until you are done"
+    if "\N{REPLACEMENT CHARACTER}" in message.subject:
+        return "has a subject that is not valid UTF-8, which this script cannot read or send"
     if message.headers is None:
         return "has a malformed header, which this script cannot send"
     if message.header("Nats-Schedule"):

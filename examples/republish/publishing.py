@@ -129,9 +129,10 @@ def was_stored(ack: Json) -> bool:
 async def is_retried(stream: Stream, progress: Progress, message: Message, sequence: int) -> bool:
     """Returns whether the message that took this one's Nats-Msg-Id is its publisher's own retry.
 
-    The copy can use an ID twice, further apart than the duplicate window, and the window outlasts a purge.
+    The copy can use an ID twice, further apart than the duplicate window, and the window outlasts a purge. A retry
+    comes after the loss, so a message that both sides have stored is never one.
     """
-    if not sequence or sequence in progress.stored:
+    if sequence <= progress.fork.shared or sequence in progress.stored:
         return False
     if found := await stream.get(has_data=True, seq=sequence):
         return (found.subject, found.data) == (message.subject, message.data)

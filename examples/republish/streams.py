@@ -26,6 +26,7 @@ class Stream:
         self.client, self.name, self.place, self.parallel = client, name, place, parallel
         self.config: Json = {}
         self.state: Json = {}
+        self.created = ""
         self.read_count = 0
         self.clock_offset = 0.0
         # The sequence of the last message on each subject, as far as the script has read or written it.
@@ -49,7 +50,7 @@ class Stream:
 
     async def refresh(self) -> None:
         info = await self.ask("STREAM.INFO")
-        self.config, self.state = info["config"], info["state"]
+        self.config, self.state, self.created = info["config"], info["state"], info["created"]
         self.clock_offset = seconds(info["ts"]) - time.monotonic()
 
     def now(self) -> float:

@@ -14,13 +14,16 @@ from pathlib import Path
 from typing import Any
 
 from republishing import Scene, Twins
-from saved_streams import reader
+from saved_streams import message, reader
 from servers import HOST, Servers, until, version_of
 
 QUEUE = {"retention": "workqueue"}
 STREAMS: dict[str, dict[str, Any]] = {
-    **{name: {} for name in ("GAP", "DAMAGED", "EARLY", "MIDWAY", "TWICE", "ALIKE", "MAPPED")},
-    **{name: QUEUE for name in ("UNHEARD", "CUT", "FINISHED", "SKIPPED", "REQUEUED")},
+    **{name: {} for name in ("GAP", "DAMAGED", "EARLY", "MIDWAY", "TWICE", "ALIKE", "MAPPED", "PURGED", "LATIN")},
+    **{name: QUEUE for name in ("UNHEARD", "CUT", "FINISHED", "SKIPPED", "REQUEUED", "RELAPSED")},
+    "IDS": QUEUE | {"duplicate_window": 3600 * 10**9},
+    "UNIQUE": QUEUE | {"max_msgs_per_subject": 1},
+    "LASTING": {},
     **{f"KV_{name}": {"max_msgs_per_subject": 1} for name in ("GAP", "MIDWAY", "TWICE")},
     "TRIMMED": {"max_msgs": 5},
     "ROLLED": {"allow_rollup_hdrs": True, "max_msgs_per_subject": 2},
@@ -105,6 +108,10 @@ async def share_messages(scene: Scene) -> None:
     for subject in ("total", "limited", "last"):
         await scene.put(f"ROLLED.{subject}", b"shared")
     await scene.put("KV_TWICE.same", b"shared")
+    await fill(scene, "PURGED", [1, 2])
+    for key in "abc":
+        await scene.put("IDS.n", key.encode(), {"Nats-Msg-Id": key})
+        await scene.put(f"UNIQUE.{key}", key.encode())
 
 
 async def check_gap(twins: Twins) -> None:
@@ -131,7 +138,23 @@ async def check_gap_in_drained_queue(twins: Twins) -> None:
     await delete(twins.scene, "SKIPPED", range(4, 7))
     await twins.scene.add_consumer("SKIPPED")
     await twins.scene.work("SKIPPED", 6)
-    await expect(twins, "SKIPPED", "--publish", False, "lacks 8 messages", "1-8")
+    await expect(twins, "SKIPPED", "--publish", False, "lacks 9 messages", "1-9")
+
+
+async def check_lost_last_message(twins: Twins) -> None:
+    """An emptied stream can still know the sequence and time of its last message."""
+    await twins.scene.app.insist("STREAM.PURGE.PURGED")
+    await expect(twins, "PURGED", "--publish --gaps publish", True)
+    await expect(twins, "PURGED", "--publish", True, "nothing to publish")
+    await twins.expect("PURGED", *numbered(1, 2))
+
+
+async def check_own_id_is_no_retry(twins: Twins) -> None:
+    """The duplicate window still has the IDs of the deleted jobs themselves."""
+    await twins.scene.put("IDS.n", b"new", {"Nats-Msg-Id": "new"})
+    await delete(twins.scene, "IDS", [1, 2])
+    await expect(twins, "IDS", "--publish --gaps publish", True, "Published 2 messages")
+    await twins.expect("IDS", "n=c", "n=new", "n=a", "n=b")
 
 
 async def check_limits_are_no_gap(twins: Twins) -> None:
@@ -272,6 +295,57 @@ async def check_finished_jobs(twins: Twins) -> None:
     await expect(twins, name, "--publish --repeats publish", True, "Published 79 messages")
 
 
+async def check_finished_unique_jobs(twins: Twins) -> None:
+    """A queue with one job for each subject is not a bucket, in which a repeated value would do no harm."""
+    scene, name = twins.scene, "UNIQUE"
+    await scene.put("UNIQUE.d", b"d")
+    await scene.add_consumer(name)
+    await scene.work(name, 4, except_for=b"a")
+    await expect(twins, name, "--publish", False, "may have processed 2", "--repeats")
+    await twins.expect(name, "a=a")
+
+
+async def check_journal_of_another_stream(twins: Twins) -> None:
+    """The new queue has passed the sequences that the journal recorded, and has no message left to compare."""
+    scene, name = twins.scene, "RELAPSED"
+    await fill(twins, name, range(1, 4))
+    await twins.recover(name)
+    await scene.app.insist(f"STREAM.DELETE.{name}")
+    await scene.app.insist(f"STREAM.CREATE.{name}", config(name))
+    await finish_other_jobs(scene, name)
+    await expect(twins, name, "--publish", False, "the stream was replaced", "another account")
+    (scene.servers.folder / f"{name}.progress").unlink()
+    await twins.recover(name)
+    await twins.expect(name, *numbered(1, 2, 3))
+
+
+async def check_ttl_header(twins: Twins) -> None:
+    """A server accepts `never` in any case, and before 2.11 the header means nothing."""
+    has_ttl = not version_of(twins.scene.servers.binary).startswith("2.10.")
+    settings = {"allow_msg_ttl": True} if has_ttl else {}
+    aging = {"max_age": 10**9, "duplicate_window": 10**9} if has_ttl else {}
+    await twins.copy.insist("STREAM.UPDATE.LASTING", config("LASTING") | settings)
+    await twins.scene.app.insist("STREAM.UPDATE.LASTING", config("LASTING") | settings | aging)
+    await twins.put("LASTING.n", b"1", {"Nats-TTL": "Never" if has_ttl else "1"})
+    await asyncio.sleep(1.5)
+    await twins.recover("LASTING")
+    await twins.expect("LASTING", *numbered(1))
+
+
+async def check_subject_encoding(twins: Twins) -> None:
+    """The API's JSON replaces the bytes of a subject that are not UTF-8. nats-py cannot send them either."""
+
+    async def is_stored() -> bool:
+        return bool(await message(twins.copy, "LATIN", seq=1))
+
+    _, writer = await asyncio.open_connection(HOST, twins.scene.servers.ports["s2"][0])
+    writer.write(b'CONNECT {"user":"app","pass":"app"}\r\nPUB LATIN.gr\xfcn 1\r\n1\r\n')
+    await until("the message is stored", is_stored)
+    writer.close()
+    await expect(twins, "LATIN", "--publish", False, "message 1 has a subject that is not valid UTF-8")
+    await twins.expect("LATIN")
+
+
 async def check_mapping(twins: Twins) -> None:
     """Before 2.11, a server cannot trace a message, so the mapping only shows once it has changed one."""
     scene, accounts = twins.scene, twins.scene.servers.accounts
@@ -291,6 +365,8 @@ CHECKS = (
     check_gap,
     check_gap_in_bucket,
     check_gap_in_drained_queue,
+    check_lost_last_message,
+    check_own_id_is_no_retry,
     check_limits_are_no_gap,
     check_unreadable,
     check_publisher_before_first_batch,
@@ -302,6 +378,10 @@ CHECKS = (
     check_newer_copy,
     check_newer_copy_of_queue,
     check_finished_jobs,
+    check_finished_unique_jobs,
+    check_journal_of_another_stream,
+    check_ttl_header,
+    check_subject_encoding,
     check_mapping,
 )
 
