@@ -48,7 +48,7 @@ from basics import Stop, ranges
 from comparing import compare
 from journal import Progress
 from judging import judge, leave_out_doubts, newest_by_subject
-from loading import load, select_streams
+from loading import load, report_leftovers, select_streams
 from messages import DOUBTFUL, GAP, NO_ROLLUP, PUBLISH, REPEAT, UNPROVEN
 from nats.aio.client import Client
 from obstacles import find_obstacles
@@ -137,6 +137,7 @@ async def recover_directory(cluster: Client, parallel: int, arguments: argparse.
     """A stream that fails doesn't hold up the others."""
     if not (binary := shutil.which(arguments.nats_server)):
         raise Stop(f"cannot find {arguments.nats_server}. Install your servers' version, or name it with --nats-server")
+    report_leftovers()
     rows = []
     for saved in await select_streams(cluster, arguments):
         print(f"\n{saved.name}, from {saved.directory}")

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from basics import MAX_SKEW, Stop, ranges, seconds
 from journal import Progress, settle
 from messages import Fork, Identity, Message
-from store_files import dropped_records
+from store_files import dropped_records, shortfall_against_index
 from streams import Stream
 
 
@@ -48,6 +48,8 @@ async def read_copy(copy: Stream, start: int) -> tuple[list[Message], set[int]]:
         dropped, remarks = dropped_records(*copy.blocks)
         unreadable |= dropped - {it.sequence for it in messages}
         copy.damage += remarks
+        if not unreadable and not remarks and (shortfall := shortfall_against_index(copy.blocks[0], state)):
+            copy.damage.append(f"it has {shortfall} messages fewer than its index.db says, so blocks may be missing")
     return messages, {it for it in unreadable if it >= start}
 
 

@@ -3,15 +3,19 @@
 import argparse
 import asyncio
 import contextlib
+import ctypes
 import itertools
 import json
 import secrets
 import shutil
+import signal
+import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from basics import TICKER, TIMEOUT, Json, Stop
@@ -21,6 +25,9 @@ from streams import Stream, account_of, connect
 # A server recovers the whole stream before it accepts connections.
 START_TIMEOUT = 3600
 CHUNK_BYTES = 128 * 1024
+ARCHIVES = ("stream.arc.s2", "stream.tar.s2")
+SCRATCH_PREFIX = "republish-"
+PR_SET_PDEATHSIG = 1
 
 
 @dataclass
@@ -58,6 +65,8 @@ def find_saved_streams(directory: Path) -> Iterator[SavedStream]:
     if is_in_store or entries.keys() & {"backup.json", "meta.inf", "msgs"}:
         yield read_saved_stream(directory)
         return
+    if entries.keys() & ARCHIVES:
+        raise Stop(f"{directory} has an archive, but no backup.json. Complete that backup, or move it away")
     for _, entry in sorted(entries.items()):
         if entry.is_dir():
             yield from find_saved_streams(entry)
@@ -94,6 +103,17 @@ async def select_streams(cluster: Client, arguments: argparse.Namespace) -> list
     return found
 
 
+def report_leftovers() -> None:
+    """They are not deleted, because the other run may still be going."""
+    for path in Path.cwd().glob(f"{SCRATCH_PREFIX}*/conf"):
+        print(f"{path.parent} is another run's temporary copy. Delete it if that run has ended.")
+
+
+def exit_with_parent() -> Callable[[], object] | None:
+    """Returns what a child calls so that Linux kills it if the script is killed, as when it runs out of memory."""
+    return partial(ctypes.CDLL(None).prctl, PR_SET_PDEATHSIG, int(signal.SIGKILL)) if sys.platform == "linux" else None
+
+
 @contextlib.asynccontextmanager
 async def standalone_server(binary: str, directory: Path) -> AsyncIterator[Client]:
     """Runs a server on the store in this directory. Its token keeps the machine's other users out."""
@@ -103,7 +123,9 @@ async def standalone_server(binary: str, directory: Path) -> AsyncIterator[Clien
     jetstream = {"store_dir": ".", "max_file_store": 2**60, "sync_interval": "1000h"}
     (directory / "conf").write_text(json.dumps(settings | {"jetstream": jetstream}))
     with log.open("w") as output:
-        server = await asyncio.create_subprocess_exec(binary, "-c", "conf", cwd=directory, stdout=output, stderr=output)
+        server = await asyncio.create_subprocess_exec(
+            binary, "-c", "conf", cwd=directory, stdout=output, stderr=output, preexec_fn=exit_with_parent()
+        )
     try:
         deadline, urls = time.monotonic() + START_TIMEOUT, list[str]()
         while not urls:
@@ -126,7 +148,7 @@ async def standalone_server(binary: str, directory: Path) -> AsyncIterator[Clien
 
 async def restore_backup(copy: Stream, saved: SavedStream, backup: Json) -> None:
     """Restores it without its limits, retention and sources, which would change its messages."""
-    archives = [it for name in ("stream.arc.s2", "stream.tar.s2") if (it := saved.directory / name).exists()]
+    archives = [it for name in ARCHIVES if (it := saved.directory / name).exists()]
     if not archives:
         raise Stop(f"{saved.directory} has no archive beside backup.json")
     config = {"name": saved.name, "storage": "file", "subjects": backup["config"].get("subjects") or ["unused"]}
@@ -150,7 +172,7 @@ async def load(saved: SavedStream, binary: str, parallel: int) -> AsyncIterator[
     """Serves a second copy of the messages, because a server repairs, expires and deletes what it loads."""
     if (saved.directory / "meta.key").exists():
         raise Stop("the store is encrypted. Load it as `metawatch explain load-copy` says, and use --copy")
-    with tempfile.TemporaryDirectory(prefix="republish-", dir=Path.cwd()) as scratch:
+    with tempfile.TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=Path.cwd()) as scratch:
         directory = Path(scratch)
         blocks = directory / "jetstream/$G/streams" / saved.name / "msgs"
         if not saved.backup:
@@ -167,4 +189,10 @@ async def load(saved: SavedStream, binary: str, parallel: int) -> AsyncIterator[
                 await restore_backup(copy, saved, saved.backup)
             else:
                 copy.blocks = saved.directory / "msgs", blocks
+                try:
+                    await copy.refresh()
+                except Stop as error:
+                    warnings = [it for it in (directory / "log").read_text().splitlines() if "[INF]" not in it]
+                    reason = f"the server cannot load it ({error}), so the copy is damaged, or needs a later version"
+                    raise Stop("\n  ".join([reason, *warnings[-5:]])) from error
             yield copy

@@ -1,5 +1,6 @@
 """Reads the files of a saved store, for what a standalone server doesn't report."""
 
+import itertools
 import json
 import struct
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ HAS_HEADERS = 1 << 31
 ERASED = 1 << 63
 TOMBSTONE = 1 << 62
 COMPRESSED = b"cmp"
+INDEX_MAGIC = b"\x0b"
 
 
 @dataclass
@@ -82,6 +84,27 @@ def read_block(path: Path) -> tuple[list[int], int]:
         sequences.append(sequence)
         offset += length
     return sequences, len(data) - offset
+
+
+def shortfall_against_index(saved: Path, state: Json) -> int:
+    """Returns how many more messages the saved index.db counts than a server has loaded, or 0 if it is outdated.
+
+    A server that finds blocks missing or shorter rebuilds its index, and reports that nowhere. The layout is that of
+    `_writeFullState` in nats-server, and ends with the checksums of the last record and of the index itself.
+    """
+    try:
+        index = (saved / "index.db").read_bytes()
+        messages, _, _, _, last_sequence = itertools.islice(varints(index[2:]), 5)
+    except (FileNotFoundError, ValueError):
+        return 0
+    if not index.startswith(INDEX_MAGIC) or state["last_seq"] > last_sequence:
+        return 0
+    if newest := max(saved.glob("*.blk"), key=lambda it: (len(it.name), it.name), default=None):
+        # A tombstone that the index doesn't know stands for messages that were removed after the index was written.
+        sequences, _ = read_block(newest)
+        if sequences and sequences[-1] & TOMBSTONE and not newest.read_bytes().endswith(index[-16:-8]):
+            return 0
+    return max(0, messages - int(state["messages"]))
 
 
 def dropped_records(saved: Path, loaded: Path) -> tuple[set[int], list[str]]:

@@ -118,6 +118,9 @@ def cluster_options() -> Json:
     variable = os.environ.get
     if not variable("NATS_URL"):
         raise Stop("set NATS_URL and your credentials, because the contexts of the nats CLI are not read")
+    for name in ("NATS_CREDS", "NATS_CA", "NATS_CERT", "NATS_KEY"):
+        if (path := variable(name)) and not os.access(path, os.R_OK):
+            raise Stop(f"cannot read {name}, which is {path!r}")
     servers = [it.strip() if "://" in it else f"nats://{it.strip()}" for it in os.environ["NATS_URL"].split(",")]
     options: Json = {"user": variable("NATS_USER"), "password": variable("NATS_PASSWORD")}
     if variable("NATS_CREDS"):
@@ -132,13 +135,15 @@ def cluster_options() -> Json:
 
 async def connect(place: str, options: Json) -> Client:
     async def report(error: Exception) -> None:
-        print(f"{place}: {error or type(error).__name__}", file=sys.stderr)
+        print(f"{place}: {str(error) or type(error).__name__}", file=sys.stderr)
 
     try:
         # A reconnect would send buffered messages at a time that the journal doesn't know.
         return await nats.connect(allow_reconnect=False, max_reconnect_attempts=1, error_cb=report, **options)
     except (OSError, nats.errors.Error) as error:
         raise Stop(f"cannot connect to {place} ({error})") from error
+    except ImportError as error:
+        raise Stop(f"cannot connect to {place} ({error}). Install nats-py as --help says") from error
 
 
 async def account_of(cluster: Client) -> str:

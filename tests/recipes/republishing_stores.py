@@ -155,6 +155,49 @@ async def check_damage(scene: Scene) -> None:
     assert await payloads(scene, "GONE") == [b"%d" % it for it in range(5)]
 
 
+async def check_missing_blocks(scene: Scene) -> None:
+    """A server rebuilds its index from the blocks that are left, and reports no loss. Each record has 35 bytes."""
+    await scene.app.ask("STREAM.DELETE.GONE")
+    await create(scene, "GONE")
+    (scene.servers.folder / "GONE.progress").unlink(missing_ok=True)
+    for change, count in (("rm 1.blk", 5), (": > 1.blk", 5), ("truncate -s 70 1.blk", 3)):
+        await scene.servers.run(f"rm -rf partial && cp -a {SAVED}/GONE partial && cd partial/msgs && {change}")
+        await expect(scene, "partial", "--publish", False, f"{count} messages fewer than its index.db")
+    await expect(scene, "partial", "--skip-unreadable", True, "GONE 2 0 2 0 ready; the copy is damaged")
+
+
+async def check_outdated_index(scene: Scene) -> None:
+    """After a crash, the index still counts the jobs that were finished since it was written."""
+    alone = Scene(Servers(scene.servers.binary, scene.servers.folder / "alone", ()))
+    alone.servers.folder.mkdir()
+    try:
+        await alone.start()
+        await alone.app.insist("STREAM.CREATE.JOBS", {"name": "JOBS", **STREAMS["JOBS"]})
+        await alone.add_consumer("JOBS")
+        for number in range(3):
+            await alone.put("jobs", b"%d" % number)
+        await alone.restart("true")
+        for count, left in ((1, 2), (2, 0)):
+
+            async def has_removed(left: int = left) -> bool:
+                return bool((await alone.app.insist("STREAM.INFO.JOBS"))["state"]["messages"] == left)
+
+            await alone.work("JOBS", count)
+            await until("the jobs are removed", has_removed)
+            await empty(scene, "JOBS")
+            await expect(scene, "alone/s1", "", True, f"RESULT JOBS {left} 0")
+        await alone.app.close()
+    finally:
+        await alone.servers.close()
+
+
+async def check_unloadable_block(scene: Scene) -> None:
+    """From 2.15 on, a server refuses the whole stream for a compressed block that it cannot read."""
+    await scene.servers.run(f"cp -a {SAVED}/ORDERS unloadable && rm unloadable/msgs/index.db")
+    (scene.servers.folder / "unloadable/msgs/1.blk").write_bytes(b"cmp\x01\x64" + b"?" * 100)
+    await expect(scene, "unloadable", "", False, "the copy is damaged")
+
+
 async def check_refusals(scene: Scene) -> None:
     await scene.servers.run("mkdir nothing two && cp -a backups/orders two/a && cp -a backups/orders two/b")
     await expect(scene, "saved/jetstream/OTHER/streams/ORDERS", "--publish", False, "no streams of the account APP")
@@ -168,12 +211,29 @@ async def check_refusals(scene: Scene) -> None:
     await expect(scene, ".", "", False, "run it outside")
 
 
-async def check_termination(scene: Scene) -> None:
-    """The server is a wrapper that never becomes ready, so the signal comes while the second copy exists."""
+async def check_incomplete_backup(scene: Scene) -> None:
+    await scene.servers.run("mkdir half && cp -a backups/orders half/a && cp -a backups/jobs half/b && rm half/b/backup.json")
+    await expect(scene, "half", "", False, "half/b has an archive, but no backup.json")
+
+
+async def check_missing_credentials(scene: Scene) -> None:
+    for variable in ("NATS_CREDS", "NATS_CA", "NATS_CERT"):
+        has_succeeded, output = await scene.servers.attempt(f"{variable}=typo {script_on(scene.servers, 'saved')}", "app")
+        assert not has_succeeded and f"cannot read {variable}" in output and "typo" in output, output
+    # nats-py needs this optional package for a credentials file.
+    await scene.servers.run("mkdir lacking && echo 'raise ModuleNotFoundError(\"no nkeys\")' > lacking/nkeys.py")
+    command = script_on(scene.servers, "saved").replace("PYTHONPATH=", "NATS_CREDS=s1.conf PYTHONPATH=lacking:")
+    has_succeeded, output = await scene.servers.attempt(command, "app")
+    assert not has_succeeded and "Install nats-py" in output and "Traceback" not in output, output
+
+
+async def start_slowly(scene: Scene) -> tuple[asyncio.subprocess.Process, int]:
+    """Returns the script and its server, which is a wrapper that never becomes ready, so the second copy stays."""
     servers = scene.servers
     wrapper, pid = servers.folder / "slow", servers.folder / "slow.pid"
     wrapper.write_text(f"#!/bin/sh\necho $$ > {pid}.part && mv {pid}.part {pid}\nexec sleep 60\n")
     wrapper.chmod(0o755)
+    pid.unlink(missing_ok=True)
     command = f"exec {script_on(servers, 'saved', '--nats-server ./slow')} >/dev/null 2>&1"
     process = await asyncio.create_subprocess_shell(command, env=servers.environment("app"), cwd=servers.folder)
 
@@ -181,9 +241,32 @@ async def check_termination(scene: Scene) -> None:
         return pid.exists()
 
     await until("the script starts its server", has_started)
+    return process, int(pid.read_text())
+
+
+async def check_termination(scene: Scene) -> None:
+    process, server = await start_slowly(scene)
     process.terminate()
-    assert await process.wait() == 1 and not list(servers.folder.glob("republish-*"))
-    assert not (await servers.attempt(f"kill -0 {pid.read_text()}"))[0]
+    assert await process.wait() == 1 and not list(scene.servers.folder.glob("republish-*"))
+    assert not (await scene.servers.attempt(f"kill -0 {server}"))[0]
+
+
+async def check_kill(scene: Scene) -> None:
+    """The script cannot clean up after SIGKILL, which it gets if it runs out of memory."""
+    process, server = await start_slowly(scene)
+    process.kill()
+    await process.wait()
+
+    async def has_exited() -> bool:
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            return "(zombie)" in Path(f"/proc/{server}/status").read_text()
+        return True
+
+    await until("the standalone server exits", has_exited, 20)
+    [leftover] = scene.servers.folder.glob("republish-*")
+    output = await scene.servers.run(script_on(scene.servers, "saved", "ORDERS"), "app")
+    assert f"{leftover.name} is another run's temporary copy" in output, output
+    shutil.rmtree(leftover)
 
 
 async def check_busy_cluster(scene: Scene) -> None:
@@ -274,8 +357,14 @@ CHECKS = (
     check_backups,
     check_moved_directory,
     check_damage,
+    check_missing_blocks,
+    check_outdated_index,
+    check_unloadable_block,
     check_refusals,
+    check_incomplete_backup,
+    check_missing_credentials,
     check_termination,
+    check_kill,
     check_resuming_without_names,
     check_busy_cluster,
 )
