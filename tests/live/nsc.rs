@@ -114,7 +114,9 @@ async fn follow_quick_start(create_user: &str, is_restricted: bool) {
     let mut heartbeats = cluster.client("sys.creds").await.subscribe("metawatch.heartbeat").await.unwrap();
     let receiver = Mock::default();
     let (webhook, port) = (receiver.listen().await, free_port().unwrap());
-    for step in commands("docs/start.md").into_iter().skip_while(|step| !step.contains("--creds")) {
+    let mut steps = commands("docs/start.md");
+    let plan = steps.pop().unwrap();
+    for step in steps.into_iter().skip_while(|step| !step.contains("--creds")) {
         // Only the addresses differ from the guide.
         let step = step
             .replace("nats://10.0.0.1:4222", cluster.url("s1"))
@@ -148,4 +150,12 @@ async fn follow_quick_start(create_user: &str, is_restricted: bool) {
     }
     let (_, notification) = receiver.sent(1).await.remove(0);
     assert_eq!(notification["check"], "METAWATCH_000", "{notification}");
+
+    // The guide's last step follows a crash.
+    cluster.kill("s3");
+    eventually(async || {
+        let output = cluster.output(&plan);
+        (String::from_utf8_lossy(&output.stdout).contains("prod: s3 "), format!("{output:?}").into())
+    })
+    .await;
 }
