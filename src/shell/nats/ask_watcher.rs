@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use async_nats::Message;
+use async_nats::{Message, Subscriber};
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::stream::SelectAll;
 use serde::de::DeserializeOwned;
 use tokio::time::{interval, sleep};
 
@@ -55,8 +56,8 @@ pub(in crate::shell) async fn query_watcher<T: DeserializeOwned>(
 pub(in crate::shell) struct WatcherQuery {
     subject: String,
     body: Bytes,
-    /// The reply subject, or `None` for a new inbox. Don't reuse one, because several copies of the request
-    /// may be answered.
+    /// The start of the reply subjects, or `None` for a new inbox. Each copy of the request appends its number,
+    /// because `allow_responses` permits one reply to a subject, and the server logs a violation for the next.
     pub(super) inbox: Option<String>,
     repeat: Duration,
     timeout: Duration,
@@ -77,7 +78,7 @@ impl WatcherQuery {
         let (client, mut denials) = (&link.client, link.denials());
         let inbox = inbox.unwrap_or_else(|| client.new_inbox());
         let requesting = async {
-            let mut replies = client.subscribe(inbox.clone()).await.map_err(|_| NoResponse::TimedOut)?;
+            let mut replies = SelectAll::<Subscriber>::new();
             let (mut repeat, mut copies) = (interval(repeat), COPIES.into_iter());
             loop {
                 tokio::select! {
@@ -90,11 +91,13 @@ impl WatcherQuery {
                             return Ok(response);
                         }
                     }
-                    Ok(denied) = denials.recv() => if denied == subject || denied == inbox {
+                    Ok(denied) = denials.recv() => if denied == subject || denied.starts_with(&inbox) {
                         return Err(NoResponse::NoPermission);
                     },
                     _ = repeat.tick() => for _ in 0..copies.next().unwrap_or(0) {
-                        client.publish_with_reply(subject.clone(), inbox.clone(), body.clone()).await.ok();
+                        let inbox = format!("{inbox}{}", replies.len());
+                        replies.push(client.subscribe(inbox.clone()).await.map_err(|_| NoResponse::TimedOut)?);
+                        client.publish_with_reply(subject.clone(), inbox, body.clone()).await.ok();
                     },
                 }
             }

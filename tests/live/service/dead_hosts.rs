@@ -1,5 +1,6 @@
 //! Until the routes to a dead host time out, the servers keep sending requests to the watcher on that host.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_nats::Request;
@@ -73,4 +74,20 @@ async fn slow_watcher_gets_few_inventory_requests() {
     client.publish(INVENTORY, "end".into()).await.unwrap();
     let copies = requests.take_while(|request| std::future::ready(request.payload != "end")).count().await;
     assert!((1..=3).contains(&copies), "{copies} requests");
+}
+
+/// `allow_responses` permits one reply to each reply subject, so a second one would be logged as a violation.
+#[tokio::test]
+async fn repeated_requests_have_their_own_reply_subjects() {
+    let cluster = three().await;
+    let url = cluster.url("s1");
+    let client = connect(&url, "admin").await;
+    let requests = client.subscribe("metawatch.alerts").await.unwrap();
+    client.request("$SYS.REQ.SERVER.PING", "".into()).await.unwrap();
+    run_json(&url, ADMIN, "check").await;
+
+    client.publish("metawatch.alerts", "end".into()).await.unwrap();
+    let requests = requests.take_while(|request| std::future::ready(request.payload != "end"));
+    let replies: Vec<_> = requests.map(|request| request.reply.unwrap().to_string()).collect().await;
+    assert!(replies.len() > 1 && BTreeSet::from_iter(&replies).len() == replies.len(), "{replies:?}");
 }
