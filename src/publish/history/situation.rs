@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{IncidentLog, IncidentRecord};
 use crate::base::code;
-use crate::base::stamp::{Stamp, between};
+use crate::base::rules::CHANGE_SHOWN;
+use crate::base::stamp::{Stamp, between, parse_wall_ns};
 use crate::decide::impact::{AssetReport, AssetReports};
 use crate::message::{Advice, AdviceKind};
-use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
+use crate::observe::view::{Answer, ClusterView, GroupView, PeerView, RemovedPeer};
 
 /// How many incidents have a plan. The open ones come first, and then the latest.
 const SITUATIONS_MAX: usize = 32;
@@ -43,7 +44,7 @@ pub(crate) struct Situation {
     pub(crate) server: Option<String>,
     /// Whether the meta leader lists that server as a peer.
     pub(crate) is_still_a_peer: bool,
-    /// The servers that are known to be removed.
+    /// The servers that were removed during the incident or just before it, and have not rejoined.
     pub(crate) removed: Vec<String>,
     /// Whether all other servers have been healthy throughout the incident.
     pub(crate) is_only_fault: bool,
@@ -89,7 +90,8 @@ impl IncidentLog {
                 situation.add_group(record, view, group, assets.get(&group.key));
                 situation.is_only_fault &= !self.incidents.values().any(|other| overlaps(record, other));
             }
-            situation.procedure = situation.first_procedure(record).map(str::to_owned);
+            let is_any_removed = group.is_some_and(|group| group.heard && !group.removed.is_empty());
+            situation.procedure = first_procedure(record, is_any_removed).map(str::to_owned);
             situation
         };
         records.iter().take(SITUATIONS_MAX).map(situation).collect()
@@ -147,7 +149,7 @@ impl Situation {
         };
         self.is_still_a_peer = is_listed && self.server.is_some() && members().any(is_own);
         self.is_only_fault = is_listed && members().all(|peer| is_own(peer) || is_healthy(peer));
-        self.removed = group.removed.iter().map(|peer| peer.label()).collect();
+        self.removed = own_removals(record, &group.removed);
         let version = |peer: &PeerView| {
             let listed = || assets?.inventory.hosts.get(&peer.id).filter(|it| !it.outdated)?.version.as_ref();
             Some(peer.load.as_ref().map(|load| &load.version).or_else(listed)?.as_str().to_owned())
@@ -187,23 +189,34 @@ impl Situation {
             self.account = only.map(|id| (*id).to_owned());
         }
     }
+}
 
-    fn first_procedure(&self, record: &IncidentRecord) -> Option<&'static str> {
-        let is_start = |kind: &AdviceKind| match kind {
-            // One disabled server is repaired on its own, whereas `meta-log` stops the applications.
-            AdviceKind::RestartWarning => record.peer.is_none(),
-            // During an outage, this is only a warning about which servers to leave out.
-            AdviceKind::RemovalWarning => {
-                ![code::META_006, code::META_101].contains(&record.check.as_str())
-                    && (record.reason == "removed" || !self.removed.is_empty())
-            }
-            AdviceKind::SaveStores
-            | AdviceKind::RepairDisk
-            | AdviceKind::EnableAccount
-            | AdviceKind::SaveStandalone => true,
-            // The alert's own entry says which replica a rebuild must keep.
-            AdviceKind::RebuildReplicas | AdviceKind::Rescue | AdviceKind::ReadRunbook => false,
-        };
-        advising_event(record).advice.iter().filter_map(Advice::kind).find(is_start)?.topic()
-    }
+/// Returns the names of the incident's own removed servers. The group also remembers those that were retired on
+/// purpose, which a plan must not tell the reader to bring back.
+pub(super) fn own_removals(record: &IncidentRecord, removed: &[RemovedPeer]) -> Vec<String> {
+    let (since, ended) = (parse_wall_ns(&record.since), record.ended.as_deref().and_then(parse_wall_ns));
+    let is_own = |peer: &&RemovedPeer| {
+        let at = peer.at.wall_ns();
+        since.is_some_and(|since| between(at, since) <= CHANGE_SHOWN) && ended.is_none_or(|ended| at <= ended)
+    };
+    removed.iter().filter(is_own).map(RemovedPeer::label).collect()
+}
+
+fn first_procedure(record: &IncidentRecord, is_any_removed: bool) -> Option<&'static str> {
+    let is_start = |kind: &AdviceKind| match kind {
+        // One disabled server is repaired on its own, whereas `meta-log` stops the applications.
+        AdviceKind::RestartWarning => record.peer.is_none(),
+        // During an outage, this is only a warning about which servers to leave out.
+        AdviceKind::RemovalWarning => {
+            ![code::META_006, code::META_101].contains(&record.check.as_str())
+                && (record.reason == "removed" || is_any_removed)
+        }
+        AdviceKind::SaveStores
+        | AdviceKind::RepairDisk
+        | AdviceKind::EnableAccount
+        | AdviceKind::SaveStandalone => true,
+        // The alert's own entry says which replica a rebuild must keep.
+        AdviceKind::RebuildReplicas | AdviceKind::Rescue | AdviceKind::ReadRunbook => false,
+    };
+    advising_event(record).advice.iter().filter_map(Advice::kind).find(is_start)?.topic()
 }

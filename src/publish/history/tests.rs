@@ -1,8 +1,10 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::base::name::{Name, PeerId};
 use crate::message::State::{self, Firing, Resolved, Suspected};
 use crate::message::{CauseKind, Event};
+use crate::observe::view::{Removed, RemovedPeer};
 
 const FIRING: &str = include_str!("../../../tests/data/events/v1/meta_001-firing-observed.json");
 
@@ -257,4 +259,17 @@ fn each_outage_keeps_own_cause() {
     log.merge(log_of(first[..2].iter().cloned()));
     let causes = log.incidents["a"].described_periods().map(|(_, worst)| worst.cause.as_deref().unwrap());
     assert_eq!(causes.collect::<Vec<_>>(), ["frozen_or_partitioned", "crashed"]);
+}
+
+#[test]
+fn plan_names_only_the_removals_of_its_incident() {
+    let removed =
+        [("retired", -3_600_i64), ("before", -40), ("during", 1), ("after", 60)].map(|(name, second)| {
+            let at = Stamp::new(0, at(0).wall_ns() + second * 1_000_000_000);
+            let (id, name) = (PeerId::of_server(name), Some(Name::new(name)));
+            RemovedPeer { id, name, run: Name::default(), at, size_before: 3, state: Removed::Down }
+        });
+    let own = |log: IncidentLog| situation::own_removals(&log.incidents["a"], &removed);
+    assert_eq!(own(log_of([event("a", 1, Firing)])), ["before", "during", "after"]);
+    assert_eq!(own(log_of([event("a", 1, Firing), event("a", 2, Resolved)])), ["before", "during"]);
 }
