@@ -64,7 +64,7 @@ pub(super) fn omission(
         }
         "leaf-domain" => reason(situation.has_one_domain, "leaf domains"),
         "supercluster" => reason(situation.has_one_cluster, "superclusters"),
-        "removed" => reason(situation.is_still_a_peer, "a removed server, and this one is still a peer"),
+        "removed" => reason(situation.is_still_a_peer, "a removed server"),
         "several-down" => reason(situation.is_only_fault, "several failed servers"),
         "empties-streams" => reason(no_version(&deletes_redeclared_streams), "2.12.14 and 2.14.4"),
         _ => {

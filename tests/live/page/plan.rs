@@ -93,7 +93,7 @@ async fn plan_follows_a_crash_and_a_removal() {
     let crash = Crash::start(&[]).await;
     let logs = format!("kubectl logs --previous {}", crash.victim);
     let facts = [
-        "1. (Skip: for a removed server, and this one is still a peer)",
+        "1. (Skip: for a removed server)",
         "(Omitted: for 2.12.14 and 2.14.4)",
         &logs,
     ];

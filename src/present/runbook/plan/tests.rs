@@ -143,6 +143,15 @@ fn no_mark_or_example_name_is_left() {
 }
 
 #[test]
+fn common_plans_for_kubernetes_have_no_host_commands() {
+    for topic in ["META_001.crashed", "META_006", "lost-store", "rejoin"] {
+        let text = text(&unknown(), topic, Some(Platform::Kubernetes));
+        assert!(!text.contains("sudo") && !text.contains("systemctl"), "{text}");
+        assert!(on_hosts(&unknown(), topic).contains("sudo"), "{topic}");
+    }
+}
+
+#[test]
 fn every_placeholder_in_a_command_is_known() {
     let (block, word) = (Regex::new(r"(?s)```sh(.*?)```").unwrap(), Regex::new(r"[\w$.-]+").unwrap());
     let literal = ["FILENAME", "ARGV", "END", "NATS_URL", "NATS_CREDS", "NATS_CONTEXT"];
