@@ -36,11 +36,14 @@ pub(crate) struct Restarts {
     stopped: VecDeque<Name>,
     pub(crate) announced: Stops,
     last_loop: Option<CrashLoop>,
-    /// The server IDs restored from saved state. Each is kept until its server responds.
-    earlier: BTreeMap<PeerId, EarlierRun>,
-    /// The server processes that stopped responding without announcing a stop. Each counts as a crash once
-    /// its server returns with a new ID, even if the watcher has restarted in between.
-    silent: BTreeMap<PeerId, SilentRun>,
+    /// The server IDs restored from saved state, as of when the watcher that saved them last confirmed that state.
+    /// Each is kept until its server responds.
+    earlier: BTreeMap<PeerId, LastRun>,
+    /// The server processes that stopped responding without announcing a stop, as of the last epoch that they
+    /// missed. Each counts as a crash once its server returns with a new ID, even if the watcher has restarted in
+    /// between. An entry expires after [`LOOP_WINDOW`], because by then its crash may already have been counted
+    /// and forgotten.
+    silent: BTreeMap<PeerId, LastRun>,
     /// The server ID of each peer that was seen as leader, kept until the peer responds as a follower.
     leaders: BTreeMap<PeerId, Name>,
     /// When a leader was last replaced without crashing. Leader crashes before and after this time are not
@@ -48,22 +51,13 @@ pub(crate) struct Restarts {
     leader_streak_ended: Option<Stamp>,
 }
 
+/// The last known server process of a peer, to compare with the ID in the peer's next response.
 #[derive(Clone, Debug)]
-struct EarlierRun {
+struct LastRun {
     run: Name,
+    /// Whether the process was the meta leader.
     led: bool,
-    /// When the watcher that saved this server ID last confirmed that its saved state was current.
-    confirmed: Stamp,
-}
-
-#[derive(Clone, Debug)]
-struct SilentRun {
-    run: Name,
-    /// Whether the server was the meta leader when it stopped responding.
-    led: bool,
-    /// When the server process last missed an epoch. The entry expires after [`LOOP_WINDOW`], because by then
-    /// its crash may already have been counted and forgotten.
-    missed: Stamp,
+    as_of: Stamp,
 }
 
 #[derive(Clone, Debug)]
@@ -203,7 +197,7 @@ impl Restarts {
         }
         let earlier = (peer.answer == Answer::Member).then(|| self.earlier.remove(&peer.id)).flatten();
         let silent = (peer.answer == Answer::Member).then(|| self.silent.remove(&peer.id)).flatten();
-        let silent = silent.filter(|it| it.run != peer.server_id && now.since(it.missed) <= LOOP_WINDOW);
+        let silent = silent.filter(|it| it.run != peer.server_id && now.since(it.as_of) <= LOOP_WINDOW);
         let new = new.filter(|new| new.at == now);
         let (run, cost_leader) = match (new, earlier) {
             (Some(new), _) if new.is_upgrade => {
@@ -228,13 +222,13 @@ impl Restarts {
             // The server ID differs from the saved one. Count that as a crash only for the server that we are
             // connected to, or one that we saw down. Any other may have restarted cleanly while no watcher
             // was listening.
-            (None, Some(EarlierRun { run, led, .. }))
+            (None, Some(LastRun { run, led, .. }))
                 if run != peer.server_id && (is_ours || peer.back_since.is_some()) =>
             {
                 (run, led)
             }
             (None, _) => match silent {
-                Some(SilentRun { run, led, .. }) => (run, led),
+                Some(LastRun { run, led, .. }) => (run, led),
                 None => return,
             },
         };
@@ -255,7 +249,7 @@ impl Restarts {
         let earlier = (group.answering > 0).then(|| self.earlier.remove(&peer.id)).flatten();
         // Ignore a saved server ID that was last confirmed too long ago, because that process may have
         // crashed since. Attributing this stop to it would erase the crash and count the stop twice.
-        let earlier = earlier.filter(|earlier| at.since(earlier.confirmed) <= SAME_RUN_WITHIN);
+        let earlier = earlier.filter(|earlier| at.since(earlier.as_of) <= SAME_RUN_WITHIN);
         let run = earlier.as_ref().map_or(&peer.server_id, |earlier| &earlier.run);
         // Our own last reply can be just as outdated, if another watcher has seen that process replaced.
         if !self.recent.iter().any(|crash| crash.run == *run) {
@@ -289,15 +283,15 @@ impl Restarts {
             let known =
                 self.silent.get(&peer.id).filter(|it| peer.server_id.is_empty() || it.run == peer.server_id);
             let (run, led) = known.map_or((&peer.server_id, led), |known| (&known.run, known.led));
-            self.add_silent(peer.id, SilentRun { run: run.clone(), led, missed: now });
+            self.add_silent(peer.id, LastRun { run: run.clone(), led, as_of: now });
         }
     }
 
-    fn add_silent(&mut self, peer: PeerId, mut silent: SilentRun) {
-        self.silent.retain(|_, known| silent.missed.since(known.missed) <= LOOP_WINDOW);
+    fn add_silent(&mut self, peer: PeerId, mut silent: LastRun) {
+        self.silent.retain(|_, known| silent.as_of.since(known.as_of) <= LOOP_WINDOW);
         let known = self.silent.get(&peer);
         silent.led |= known.is_some_and(|known| known.run == silent.run && known.led);
-        let is_wanted = known.map_or(self.silent.len() < KEPT_MAX, |known| known.missed <= silent.missed);
+        let is_wanted = known.map_or(self.silent.len() < KEPT_MAX, |known| known.as_of <= silent.as_of);
         if is_wanted && !silent.run.is_empty() {
             self.silent.insert(peer, silent);
         }
@@ -305,7 +299,7 @@ impl Restarts {
 
     /// Records a peer's saved server ID, to compare with the ID in its next response.
     pub(super) fn expect_run(&mut self, peer: PeerId, run: Name, led: bool, confirmed: Stamp) {
-        self.earlier.insert(peer, EarlierRun { run, led, confirmed });
+        self.earlier.insert(peer, LastRun { run, led, as_of: confirmed });
     }
 
     fn on_crash(&mut self, crash: Crash) {
@@ -341,7 +335,7 @@ impl Restarts {
         fields.put("restarts", recent.collect::<Vec<_>>());
         // A separate field, because older watchers could not parse `restarts` with longer tuples.
         fields.put("away_ms", self.recent.iter().map(|it| millis(it.away)).collect::<Vec<_>>());
-        let silent = self.silent.iter().map(|(peer, it)| (*peer, it.run.clone(), it.led, age(it.missed)));
+        let silent = self.silent.iter().map(|(peer, it)| (*peer, it.run.clone(), it.led, age(it.as_of)));
         fields.put("silent_runs", silent.collect::<Vec<_>>());
         fields.put_time("row_ended_ms", self.leader_streak_ended, now);
         fields.put("stopped_runs", self.stopped.clone());
@@ -360,7 +354,7 @@ impl Restarts {
             cost_leader,
             cost_margin,
         };
-        let silent = |(peer, run, led, age)| (peer, SilentRun { run, led, missed: at.ago(age) });
+        let silent = |(peer, run, led, age)| (peer, LastRun { run, led, as_of: at.ago(age) });
         let last =
             |(since, restarts, until)| CrashLoop { since: at.ago(since), restarts, until: at.ago(until) };
         Self {

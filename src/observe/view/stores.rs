@@ -94,6 +94,10 @@ impl LostStores {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct PeerStore {
     run: Name,
+    /// The first server ID that this watcher knew for the peer. Older records that arrive later don't replace it,
+    /// because the watcher's inventory is no older than this.
+    #[serde(skip)]
+    first_run: Name,
     /// The peer's latest usage or, if `is_emptied` is set, its usage before the restart.
     stored: StoreUsage,
     /// Whether the peer was restarted and has had no stream since.
@@ -110,9 +114,6 @@ impl PeerStore {
 #[derive(Clone, Debug, Default)]
 struct GroupStores {
     members: BTreeMap<PeerId, PeerStore>,
-    /// The first server ID that this watcher knew for each peer. Older records that arrive later don't replace it,
-    /// because the watcher's inventory is no older than this.
-    first_runs: BTreeMap<PeerId, Name>,
     /// The time since which the group has had a leader while a quorum of its peers has empty stores after a
     /// restart.
     empty_since: Option<Stamp>,
@@ -150,8 +151,8 @@ impl Stores {
     pub(super) fn restore(&mut self, group: &Name, members: BTreeMap<PeerId, PeerStore>) {
         let known = self.groups.entry(group.clone()).or_default();
         for (peer, member) in members {
-            known.first_runs.entry(peer).or_insert_with(|| member.run.clone());
-            known.members.insert(peer, member);
+            let first_run = known.members.get(&peer).map_or(&member.run, |own| &own.first_run).clone();
+            known.members.insert(peer, PeerStore { first_run, ..member });
         }
     }
 
@@ -197,14 +198,13 @@ impl GroupStores {
         // Without a leader, the view may omit a peer that has not started yet, so keep its entry.
         let may_come = !group.led && self.members.len() <= MESH_MAX;
         self.members.retain(|id, _| may_come || group.peer(*id).is_some());
-        self.first_runs.retain(|id, _| self.members.contains_key(id));
         for (peer, stored) in group.peers.iter().filter_map(|peer| Some((peer, StoreUsage::of(peer)?))) {
-            self.first_runs.entry(peer.id).or_insert_with(|| peer.server_id.clone());
-            let new = || PeerStore { run: peer.server_id.clone(), stored, is_emptied: false };
+            let run = &peer.server_id;
+            let new = || PeerStore { run: run.clone(), first_run: run.clone(), stored, is_emptied: false };
             let member = self.members.entry(peer.id).or_insert_with(new);
-            let has_new_run = member.run != peer.server_id;
+            let has_new_run = member.run != *run;
             if has_new_run {
-                member.run = peer.server_id.clone();
+                member.run = run.clone();
             }
             member.is_emptied = (member.is_emptied || has_new_run) && stored.streams == 0;
             if !member.is_emptied {
@@ -215,7 +215,7 @@ impl GroupStores {
 
     fn has_quorum_restarted(&self, group: &GroupView) -> bool {
         let has_restarted = |peer: &&PeerView| {
-            peer.load.is_some() && self.first_runs.get(&peer.id).is_some_and(|run| *run != peer.server_id)
+            peer.load.is_some() && self.members.get(&peer.id).is_some_and(|it| it.first_run != peer.server_id)
         };
         group.quorum.is_some_and(|quorum| group.peers.iter().filter(has_restarted).count() as u64 >= quorum)
     }

@@ -34,8 +34,8 @@ enum SilenceReason {
     /// Servers of other groups responded, so other checks report this group's outage.
     OnlyThisGroup,
     NoServerAnswered,
-    WatcherDied,
-    WatcherStopped,
+    /// The group's state was restored, and the group has not responded since.
+    Restored,
 }
 
 /// A period in which no peer of a group responded, and after which all responding peers had new server IDs.
@@ -122,9 +122,7 @@ impl TotalOutages {
             self.0.entry(group.key.clone()).or_default().follow(group, view, mesh_of(&group.key));
         }
         // Keep restored groups, which appear in no view until they respond.
-        let is_restored = |group: &GroupOutages| {
-            matches!(group.silence_reason, SilenceReason::WatcherDied | SilenceReason::WatcherStopped)
-        };
+        let is_restored = |group: &GroupOutages| group.silence_reason == SilenceReason::Restored;
         if self.0.len() > view.groups.len() {
             self.0.retain(|key, group| is_restored(group) || view.group(key).is_some());
         }
@@ -163,7 +161,6 @@ impl TotalOutages {
         saved: &SavedTotalOutage,
         runs: BTreeMap<PeerId, Name>,
         times: HistoryTimes,
-        was_stopped: bool,
     ) {
         let heard = saved.unheard_ms.map_or(times.confirmed, |age| times.ago(age));
         let last = saved.total_outage.clone().map(|(since, until, facts)| TotalOutage {
@@ -186,9 +183,7 @@ impl TotalOutages {
             group.last = last;
         }
         if is_newer {
-            group.silence_reason =
-                if was_stopped { SilenceReason::WatcherStopped } else { SilenceReason::WatcherDied };
-            (group.runs, group.heard) = (runs, Some(heard));
+            (group.runs, group.heard, group.silence_reason) = (runs, Some(heard), SilenceReason::Restored);
         }
     }
 }
@@ -206,9 +201,7 @@ impl GroupOutages {
                 SilenceReason::BetweenEpochs | SilenceReason::OnlyThisGroup => {
                     SilenceReason::NoServerAnswered
                 }
-                SilenceReason::NoServerAnswered
-                | SilenceReason::WatcherDied
-                | SilenceReason::WatcherStopped => self.silence_reason,
+                SilenceReason::NoServerAnswered | SilenceReason::Restored => self.silence_reason,
             };
             return;
         }

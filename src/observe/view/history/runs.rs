@@ -163,7 +163,7 @@ impl History {
             memberships.filter(|_| saved.groups.len() <= MESH_MAX).unwrap_or_default();
         for (key, mut runs) in saved.groups.into_iter().take(MESH_MAX) {
             let ids = runs.members.iter().map(|(peer, member)| (*peer, member.facts().0.clone())).collect();
-            self.total_outages.restore(&key, &runs.total_outage, ids, times, saved.stopped);
+            self.total_outages.restore(&key, &runs.total_outage, ids, times);
             let known = self.groups.get_mut(&key);
             let first_heard = known.as_ref().and_then(|group| group.first_heard);
             if age > STORES_VALID_FOR || first_heard.is_some_and(|at| now.since(at) > NEW_FOR) {
