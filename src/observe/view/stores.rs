@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::mesh::MESH_MAX;
-use super::{ClusterView, GroupView, PeerView};
+use super::{ClusterView, Extent, GroupView, PeerView, restarted_together};
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::CHANGE_SHOWN;
 use crate::base::stamp::Stamp;
@@ -214,10 +214,10 @@ impl GroupStores {
     }
 
     fn has_quorum_restarted(&self, group: &GroupView) -> bool {
-        let has_restarted = |peer: &&PeerView| {
-            peer.load.is_some() && self.members.get(&peer.id).is_some_and(|it| it.first_run != peer.server_id)
-        };
-        group.quorum.is_some_and(|quorum| group.peers.iter().filter(has_restarted).count() as u64 >= quorum)
+        let responding = group.peers.iter().filter(|peer| peer.load.is_some());
+        let ids =
+            responding.filter_map(|peer| Some((&self.members.get(&peer.id)?.first_run, &peer.server_id)));
+        group.quorum.is_some_and(|quorum| restarted_together(ids, Extent::AtLeast(quorum)))
     }
 
     /// A peer also comes back empty if the last stream was deleted while it was down. That is certain once every

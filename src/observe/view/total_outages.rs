@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::ages::HistoryTimes;
-use super::{Answer, ClusterView, GroupView, PeerView, RouteMesh};
+use super::{Answer, ClusterView, Extent, GroupView, PeerView, RouteMesh, restarted_together};
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::SILENT_EPOCHS_MIN;
 use crate::base::stamp::{Stamp, millis};
@@ -206,10 +206,9 @@ impl GroupOutages {
             return;
         }
         let now = view.epoch.closed;
-        let is_new = |peer: &PeerView| self.runs.get(&peer.id).map(|run| *run != peer.server_id);
-        let are_new = || answering().filter_map(is_new);
+        let ids = || answering().filter_map(|peer| Some((self.runs.get(&peer.id)?, &peer.server_id)));
         let is_pending = self.last.as_ref().is_some_and(|last| last.facts.stage != OutageStage::Reported);
-        if !is_pending && are_new().next().is_some() && are_new().all(|is_new| is_new) {
+        if !is_pending && ids().next().is_some() && restarted_together(ids(), Extent::All) {
             self.last = self.possible_total_outage(group, now).or(self.last.take());
         }
         if let Some(last) = self.last.as_mut().filter(|last| last.facts.stage == OutageStage::Possible) {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::SurvivorSearch;
 use crate::base::name::{Name, PeerId};
 use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
-use crate::observe::view::{Answer, GroupView, StoreUsage};
+use crate::observe::view::{Answer, Extent, GroupView, StoreUsage, restarted_together};
 
 /// Tracks the server processes that listed their streams in the last inventory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -99,10 +99,9 @@ impl ProcessContinuity {
 
     /// Whether all servers restarted together: every tracked process is gone, and none appears in `snapshot`.
     pub(crate) fn is_broken(&self, snapshot: &AssetSnapshot) -> bool {
-        let has_stayed = |(peer, run): (&PeerId, &ServerProcess)| {
-            snapshot.servers.get(peer).is_some_and(|it| it.run == run.id)
-        };
-        self.has_ended && !self.processes.is_empty() && !self.processes.iter().any(has_stayed)
+        let ids =
+            self.processes.iter().filter_map(|(peer, it)| Some((&it.id, &snapshot.servers.get(peer)?.run)));
+        self.has_ended && !self.processes.is_empty() && restarted_together(ids, Extent::All)
     }
 
     /// Whether we would have noticed the deletion of a stream on `members`. That requires one of them to have
