@@ -184,8 +184,7 @@ impl AssetReport {
         now: Stamp,
     ) -> Self {
         let hosts = &inventory.hosts;
-        let members = || group.peers.iter().filter(|peer| peer.member);
-        let complete = members().all(|peer| hosts.contains_key(&peer.id))
+        let complete = group.members().all(|peer| hosts.contains_key(&peer.id))
             && group.size.is_some_and(|size| hosts.len() as u64 >= size)
             && hosts.iter().all(|(peer, host)| online.contains(peer) || !host.outdated);
         let oldest = hosts.values().map(|host| host.listed_ns).min().unwrap_or(inventory.taken_ns);
@@ -195,7 +194,7 @@ impl AssetReport {
             age_ms: millis(between(oldest, now.wall_ns())),
             ..AssetImpact::default()
         };
-        let answering = members().filter(|peer| peer.answer == Answer::Member && online.contains(&peer.id));
+        let answering = group.members().filter(|it| it.answer == Answer::Member && online.contains(&it.id));
         let catch_up = answering
             .filter_map(|peer| Some((peer.id, CatchUp::pending(peer, inventory, i64::MIN, names)?)))
             .collect();

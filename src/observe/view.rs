@@ -27,6 +27,7 @@ mod notes;
 mod observation;
 mod opinions;
 mod peer;
+mod queries;
 mod remarks;
 mod removals;
 mod reply_index;

@@ -76,8 +76,7 @@ fn for_missing_peers(case: &GroupCase<'_>) -> Vec<Advice> {
 pub(super) fn with_partition_step(group: &GroupView, mut steps: Vec<Advice>) -> Vec<Advice> {
     let Some(missing) = names(silent(group)).filter(|_| may_work_elsewhere(group)) else { return steps };
     let clusters = |is_silent: bool| -> BTreeSet<&Name> {
-        let members =
-            group.peers.iter().filter(|peer| peer.member && (peer.answer == Answer::None) == is_silent);
+        let members = group.members().filter(|peer| (peer.answer == Answer::None) == is_silent);
         members.map(|peer| &peer.cluster).collect()
     };
     let (theirs, ours) = (clusters(true), clusters(false));

@@ -45,9 +45,8 @@ pub(super) fn warn_first(mut steps: Vec<Advice>) -> Vec<Advice> {
 /// Whether a peer of this group has disabled JetStream. If some peers are unknown because no leader has listed
 /// them, any server without JetStream may be one.
 pub(super) fn may_have_disabled_peers(view: &ClusterView, group: &GroupView) -> bool {
-    let members = || group.peers.iter().filter(|peer| peer.member);
-    let has_unknown_peers = group.size.is_none_or(|size| (members().count() as u64) < size);
-    members().any(|peer| peer.answer == Answer::Disabled)
+    let has_unknown_peers = group.size.is_none_or(|size| (group.members().count() as u64) < size);
+    group.members().any(|peer| peer.answer == Answer::Disabled)
         || (has_unknown_peers && view.servers.iter().any(is_clustered_without_jetstream))
 }
 

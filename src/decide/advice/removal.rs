@@ -92,11 +92,8 @@ pub(crate) fn note_without_a_leader(view: &ClusterView) -> Option<String> {
 /// Returns the note for a command that has left the minority side of a partition, and found that the leader doesn't
 /// list the servers on that side. A watcher's alert about their removal may have expired long ago.
 pub(crate) fn note_on_unlisted_minority(view: &ClusterView) -> Option<String> {
-    let listed = view.groups.iter().filter(|group| {
-        group.led
-            && group.unagreed_removal.is_none()
-            && group.authority.as_ref().is_some_and(|it| it.complete)
-    });
+    let is_listed = |it: &&GroupView| it.led && it.unagreed_removal.is_none() && it.has_complete_list();
+    let listed = view.groups.iter().filter(is_listed);
     let is_left_behind =
         |peer: &&PeerView| !peer.member && peer.answer == Answer::None && peer.last_heard.is_some();
     let names = names(listed.flat_map(|group| &group.peers).filter(is_left_behind))?;

@@ -2,7 +2,7 @@
 //! peer for each fault would be quadratic.
 
 use crate::base::name::PeerId;
-use crate::observe::view::{Answer, GroupView};
+use crate::observe::view::{Answer, GroupView, PeerView};
 use crate::observe::wire::has_rescue;
 use crate::observe::wire::version::{deletes_redeclared_streams, removal_resets_consumers};
 
@@ -21,15 +21,11 @@ pub(crate) struct Responders {
 
 impl Responders {
     pub(crate) fn of(group: &GroupView) -> Self {
-        let versions =
-            || group.peers.iter().filter_map(|peer| Some((peer.id, peer.load.as_ref()?.version.as_str())));
+        let versions = || group.peers.iter().filter_map(|peer| Some((peer.id, peer.version()?)));
         let member = group.peers.iter().find(|peer| peer.answer == Answer::Member);
         // The version of a peer that doesn't respond is unknown, so it counts as old.
-        let mut resetting = (group.peers.iter())
-            .filter(|peer| {
-                peer.load.as_ref().is_none_or(|load| removal_resets_consumers(load.version.as_str()))
-            })
-            .map(|peer| peer.id);
+        let may_reset = |peer: &&PeerView| peer.version().is_none_or(removal_resets_consumers);
+        let mut resetting = group.peers.iter().filter(may_reset).map(|peer| peer.id);
         Self {
             any_member: member.map(|peer| peer.id),
             can_rescue: versions().all(|(_, version)| has_rescue(version)),

@@ -90,7 +90,7 @@ impl AlertTable {
         let stop = AnnouncedStop { group, history, peer, since, planned, is_fault, is_lame_duck };
         let begins = stop.is_fault
             && open.is_none_or(|alert| alert.severity() == Severity::Warning)
-            && (peer.symptoms.announced.is_some() || peer.symptoms.flag_announced)
+            && peer.has_announced_stop()
             && !result.problem.witnesses.contains(&Witness::OutOfStorage)
             && !stop.has_crashed();
         (begins || planned.is_some()).then_some(stop)

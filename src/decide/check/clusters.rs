@@ -14,10 +14,6 @@ use crate::observe::view::{Answer, Contact, GroupView, PeerView};
 /// instead.
 const PEERS_MIN: usize = 2;
 
-pub(super) fn has_announced_stop(peer: &PeerView) -> bool {
-    peer.symptoms.announced.is_some() || peer.symptoms.flag_announced
-}
-
 /// Whether the leader has lost contact with the peer, or has received nothing since the peer stopped
 /// responding to us.
 pub(super) fn is_lost_to_leader(peer: &PeerView) -> bool {
@@ -29,18 +25,16 @@ pub(super) fn is_lost_to_leader(peer: &PeerView) -> bool {
 }
 
 pub(crate) fn members<'a>(group: &'a GroupView, cluster: &'a Name) -> impl Iterator<Item = &'a PeerView> {
-    group.peers.iter().filter(move |peer| peer.member && peer.cluster == *cluster)
+    group.members().filter(move |peer| peer.cluster == *cluster)
 }
 
 /// Returns the known clusters of all peers.
 pub(crate) fn all(group: &GroupView) -> BTreeSet<&Name> {
-    let members = group.peers.iter().filter(|peer| peer.member);
-    members.map(|peer| &peer.cluster).filter(|cluster| !cluster.is_empty()).collect()
+    group.members().map(|peer| &peer.cluster).filter(|cluster| !cluster.is_empty()).collect()
 }
 
 pub(super) fn are_several(group: &GroupView) -> bool {
-    let mut clusters =
-        group.peers.iter().filter(|it| it.member && !it.cluster.is_empty()).map(|it| &it.cluster);
+    let mut clusters = group.members().filter(|it| !it.cluster.is_empty()).map(|it| &it.cluster);
     clusters.next().is_some_and(|first| clusters.any(|other| other != first))
 }
 
@@ -56,7 +50,7 @@ pub(crate) fn holds_for_all_peers(
 /// Returns the clusters for which [`holds_for_all_peers`] is true, in one pass over the peers.
 pub(super) fn where_all_peers(group: &GroupView, holds: impl Fn(&PeerView) -> bool) -> BTreeSet<&Name> {
     let mut counts: BTreeMap<&Name, Option<usize>> = BTreeMap::new();
-    for peer in group.peers.iter().filter(|peer| peer.member && !peer.cluster.is_empty()) {
+    for peer in group.members().filter(|peer| !peer.cluster.is_empty()) {
         let count = counts.entry(&peer.cluster).or_insert(Some(0));
         *count = count.filter(|_| holds(peer)).map(|count| count + 1);
     }
@@ -70,7 +64,7 @@ fn is_unreachable(peer: &PeerView) -> bool {
 }
 
 fn any_responds(group: &GroupView) -> bool {
-    group.peers.iter().any(|peer| peer.member && peer.answer != Answer::None && !peer.cluster.is_empty())
+    group.members().any(|peer| peer.answer != Answer::None && !peer.cluster.is_empty())
 }
 
 /// Whether no server of this cluster responds, while a peer of another one does.
@@ -79,11 +73,7 @@ pub(super) fn is_silent(group: &GroupView, cluster: &Name) -> bool {
 }
 
 pub(crate) fn silent(group: &GroupView) -> Vec<&Name> {
-    if any_responds(group) {
-        where_all_peers(group, is_unreachable).into_iter().collect()
-    } else {
-        Vec::new()
-    }
+    if any_responds(group) { Vec::from_iter(where_all_peers(group, is_unreachable)) } else { Vec::new() }
 }
 
 pub(super) fn is_cut_off_from_leader(group: &GroupView, cluster: &Name) -> bool {
@@ -98,7 +88,7 @@ pub(super) fn known_only_from_gateways<'a>(
     group: &GroupView,
     context: &Context<'a>,
 ) -> impl Iterator<Item = &'a Name> {
-    let placed = group.peers.iter().filter(|peer| peer.member && !peer.cluster.is_empty()).count();
+    let placed = group.members().filter(|peer| !peer.cluster.is_empty()).count();
     let may_have_members = placed > 0 && group.size.is_some_and(|size| size >= (placed + PEERS_MIN) as u64);
     let known: BTreeSet<Name> = all(group).into_iter().cloned().collect();
     let clusters = may_have_members.then(|| context.history.clusters_without_servers());

@@ -9,7 +9,8 @@ use super::level::{compare, without_data};
 use super::{Check, Context, Finding, Subject, Verdict};
 use crate::base::number::thousands;
 use crate::message::{CauseKind, Measure, Severity, Unit};
-use crate::observe::view::{GroupView, PeerView};
+use crate::observe::asset_snapshot::TargetServer;
+use crate::observe::view::GroupView;
 
 pub(super) const CHECK: Check = Check {
     code: "META_005",
@@ -24,12 +25,8 @@ pub(super) const CHECK: Check = Check {
 };
 
 fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<Finding>) {
-    let assets = |peer: &PeerView| {
-        let usage = peer.load.as_ref()?.usage;
-        Some((usage.streams.get()?, usage.consumers.get()?))
-    };
-    let reported: Vec<(u64, u64)> = group.peers.iter().filter_map(assets).collect();
-    let is_complete = group.peers.iter().filter(|peer| peer.member).all(|peer| assets(peer).is_some());
+    let reported: Vec<(u64, u64)> = group.peers.iter().filter_map(TargetServer::totals_of).collect();
+    let is_complete = group.members().all(|peer| TargetServer::totals_of(peer).is_some());
     // The sums saturate, because a forged reply could make them overflow.
     let streams = reported.iter().map(|(streams, _)| *streams).fold(0, u64::saturating_add);
     let consumers = reported.iter().map(|(_, consumers)| *consumers).fold(0, u64::saturating_add);

@@ -126,8 +126,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
 /// off, its clients have no JetStream.
 fn disconnected_since(group: &GroupView, context: &Context<'_>) -> Option<Stamp> {
     let (size, quorum) = group.size.zip(group.quorum).filter(|_| group.quorum_gone())?;
-    let members = || group.peers.iter().filter(|peer| peer.member);
-    let unreachable = || members().filter(|peer| context.history.is_unreachable(group, peer));
+    let unreachable = || group.members().filter(|peer| context.history.is_unreachable(group, peer));
     let is_lost = size < quorum + unreachable().count() as u64 && context.history.has_survivor(group);
     unreachable().filter_map(|peer| peer.symptoms.down_since).max().filter(|_| is_lost)
 }
@@ -316,7 +315,7 @@ fn without_a_leader(group: &GroupView, streak: Streak) -> ExplainedCause {
 /// Names the peers that respond with JetStream disabled. They don't count towards the quorum although their
 /// servers run.
 fn switched_off(group: &GroupView) -> Option<String> {
-    let off = group.peers.iter().filter(|peer| peer.member && peer.answer == Answer::Disabled);
+    let off = group.members().filter(|peer| peer.answer == Answer::Disabled);
     names(off).map(|off| format!("JetStream is disabled on {off}"))
 }
 

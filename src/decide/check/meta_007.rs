@@ -40,7 +40,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
     let Some(last) = recent.last() else {
         // To confirm that no peer was removed, we need a complete peer list and an earlier list to compare it
         // with.
-        let is_known = group.had_list && group.authority.as_ref().is_some_and(|authority| authority.complete);
+        let is_known = group.had_list && group.has_complete_list();
         results.extend(if is_known { Some(result) } else { without_data(check, group, None, context) });
         return;
     };

@@ -102,20 +102,13 @@ impl<'a> GroupInventory<'a> {
         is_offline: impl Fn(PeerId) -> bool,
         names: bool,
     ) -> Self {
-        let members = || group.peers.iter().filter(|peer| peer.member);
-        let serving: BTreeSet<PeerId> = members().map(|peer| peer.id).filter(|id| !is_offline(*id)).collect();
+        let serving: BTreeSet<_> =
+            group.members().map(|peer| peer.id).filter(|id| !is_offline(*id)).collect();
         let listed =
-            members().filter(|peer| peer.answer == Answer::Member && inventory.measured(peer).is_some());
+            group.members().filter(|it| it.answer == Answer::Member && inventory.measured(it).is_some());
         let online: BTreeSet<PeerId> = listed.map(|peer| peer.id).filter(|id| serving.contains(id)).collect();
-        Self {
-            group,
-            inventory,
-            all_online: group.led && online.len() == members().count(),
-            online,
-            serving,
-            names,
-            waits: false,
-        }
+        let all_online = group.led && online.len() == group.members().count();
+        Self { group, inventory, all_online, online, serving, names, waits: false }
     }
 
     /// Returns the broken streams and consumers. An offline peer can explain most faults, so meanwhile only write
@@ -167,7 +160,7 @@ impl<'a> GroupInventory<'a> {
             self.online.contains(&peer) || hosts.get(&peer).is_some_and(|host| !host.could_not_write)
         };
         self.group.led
-            && self.group.peers.iter().filter(|peer| peer.member).all(|peer| is_accounted_for(peer.id))
+            && self.group.members().all(|peer| is_accounted_for(peer.id))
             && !placements.iter().any(|it| self.is_critical(it))
     }
 

@@ -30,13 +30,7 @@ impl Site {
         Self {
             clusters: group.clusters.iter().filter(|cluster| !cluster.is_empty()).cloned().collect(),
             size: group.size,
-            peers: group
-                .peers
-                .iter()
-                .filter(|peer| peer.member)
-                .take(PEERS_MAX)
-                .map(PeerView::label)
-                .collect(),
+            peers: group.members().take(PEERS_MAX).map(PeerView::label).collect(),
             cluster_responds: group.neighbours_answer,
         }
     }

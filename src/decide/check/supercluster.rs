@@ -8,8 +8,7 @@
 mod bystander;
 
 use super::attribution::{Attribution, NAMED_MAX};
-use super::clusters::{self, has_announced_stop};
-use super::{Context, Finding, ProbableCause, Verdict, unreachable};
+use super::{Context, Finding, ProbableCause, Verdict, clusters, unreachable};
 use crate::base::code;
 use crate::base::name::Name;
 use crate::message::CauseKind;
@@ -60,7 +59,7 @@ pub(super) fn attribute(results: &mut [Finding], group: &GroupView, context: &Co
 /// Attributes a lost quorum to the clusters that are unreachable, if there are any.
 pub(super) fn attribute_lost_quorum(result: &mut Finding, group: &GroupView, context: &Context<'_>) {
     if result.cause() == Some(CauseKind::TooFewMembers) {
-        let shut_down = clusters::where_all_peers(group, has_announced_stop);
+        let shut_down = clusters::where_all_peers(group, PeerView::has_announced_stop);
         let known = clusters::silent(group).into_iter().filter(|it| !shut_down.contains(it));
         let lost: Vec<Name> = known
             .chain(clusters::known_only_from_gateways(group, context))
@@ -81,18 +80,14 @@ fn is_only_unreachable(result: &Finding, peer: &PeerView) -> bool {
         [Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, HiddenFromUs, PartlyCutOff];
     let is_unspecific =
         |cause| cause == ProbableCause::CutOffFromLeader || kinds.map(ProbableCause::Plain).contains(&cause);
-    result.problem.probable_cause.is_some_and(is_unspecific) && !has_announced_stop(peer)
-}
-
-/// Whether the peer responds to us, or the leader or its neighbors still hear from it.
-fn is_alive(peer: &PeerView) -> bool {
-    peer.answer != Answer::None || peer.symptoms.is_running()
+    result.problem.probable_cause.is_some_and(is_unspecific) && !peer.has_announced_stop()
 }
 
 /// Whether the streams of an offline peer may still work for the clients of its cluster.
 fn may_serve_its_own_cluster(group: &GroupView, peer: &PeerView) -> bool {
     let is_remote = clusters::of_leader(group) != Some(&peer.cluster) && !peer.cluster.is_empty();
-    (is_alive(peer) && is_remote && clusters::are_several(group)) || clusters::is_silent(group, &peer.cluster)
+    (peer.is_alive() && is_remote && clusters::are_several(group))
+        || clusters::is_silent(group, &peer.cluster)
 }
 
 /// Explains a peer whose whole cluster is running, but is unreachable from either the watcher or the leader.
@@ -103,7 +98,7 @@ fn broken_link(
     context: &Context<'_>,
 ) -> Option<Explanation> {
     let (name, cluster) = (peer.label(), &peer.cluster);
-    let (from, headline, because) = if clusters::is_silent(group, cluster) && is_alive(peer) {
+    let (from, headline, because) = if clusters::is_silent(group, cluster) && peer.is_alive() {
         let from = clusters::of_watcher(group, context)?;
         let headline =
             format!("cluster {cluster} is unreachable from {from}, but the leader can reach {name}");
@@ -137,7 +132,7 @@ fn unreachable_cluster(
     } else {
         // If another peer of the cluster is alive, the cluster is up and this peer has failed by itself.
         let is_lost = clusters::is_silent(group, &peer.cluster)
-            && !clusters::members(group, &peer.cluster).any(|other| other.id != peer.id && is_alive(other));
+            && !clusters::members(group, &peer.cluster).any(|other| other.id != peer.id && other.is_alive());
         (is_lost.then(|| Attribution::OwnCluster(peer.cluster.clone()))?, name)
     };
     let names = attribution.names();

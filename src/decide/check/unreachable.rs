@@ -21,7 +21,7 @@ const UNREACHABLE_CAUSES: [CauseKind; 4] = {
 
 /// Returns the peers that do not respond.
 pub(crate) fn silent(group: &GroupView) -> impl Iterator<Item = &PeerView> {
-    group.peers.iter().filter(|peer| peer.member && peer.answer == Answer::None)
+    group.members().filter(|peer| peer.answer == Answer::None)
 }
 
 /// Whether the silent peers could have a quorum of their own on the other side of a partition.
@@ -39,9 +39,8 @@ pub(crate) fn names<'a>(peers: impl Iterator<Item = &'a PeerView>) -> Option<Str
 pub(crate) fn our_side(group: &GroupView) -> Option<String> {
     let is_supercluster = clusters::are_several(group);
     let whole = clusters::where_all_peers(group, |peer| is_supercluster && peer.answer != Answer::None);
-    let answering = group.peers.iter().filter(|peer| peer.member && peer.answer != Answer::None);
-    let others: BTreeSet<String> =
-        answering.filter(|peer| !whole.contains(&peer.cluster)).map(PeerView::label).collect();
+    let others = group.members().filter(|peer| peer.answer != Answer::None && !whole.contains(&peer.cluster));
+    let others: BTreeSet<String> = others.map(PeerView::label).collect();
     Some(join_some(whole.into_iter().map(Name::to_string).chain(others))).filter(|names| !names.is_empty())
 }
 

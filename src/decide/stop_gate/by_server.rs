@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use super::decision::{AssetQuorum, EvidenceKind, GateDecision};
 use super::evidence::GateEvidence;
-use super::members::{absence, members, meta_quorum};
+use super::members::{absence, meta_quorum};
 use super::snapshots::GroupSnapshots;
 use super::{DoomedServer, REPLICATED, RestartLoss, StopRequest};
 use crate::base::name::{Name, PeerId};
 use crate::message::AffectedAsset;
 use crate::observe::replication::{JudgedAsset, ReplicaState};
-use crate::observe::view::GroupView;
+use crate::observe::view::{GroupView, PeerView};
 use crate::observe::wire::version::sources_miss_interest_messages;
 
 /// What stopping one server means.
@@ -136,8 +136,7 @@ fn interest_streams(
 ) -> [Vec<AffectedAsset>; 2] {
     let refused = decision.blocking.iter().filter(|it| it.losses.contains(&RestartLoss::Interest));
     let refused: BTreeSet<(&str, &str)> = refused.map(|it| (&*it.asset.account, &*it.asset.stream)).collect();
-    let mut loads = members(group).filter_map(|peer| peer.load.as_ref());
-    let sources_miss = loads.any(|load| sources_miss_interest_messages(load.version.as_str()));
+    let sources_miss = group.members().filter_map(PeerView::version).any(sources_miss_interest_messages);
     let (mut at_risk, mut others) = (Vec::new(), Vec::new());
     for stream in streams.iter().filter(|it| it.replicas.contains_key(&peer)) {
         let is_at_risk = refused.contains(&(&*stream.key.account, &*stream.key.stream))

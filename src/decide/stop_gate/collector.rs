@@ -12,7 +12,7 @@ use super::assets::AssetDecision;
 use super::decision::LAST_POLL_AGE_MAX;
 use super::descriptors::DescriptorEvidence;
 use super::evidence::{AssetDecisions, GateEvidence};
-use super::members::{has_announced_its_stop, may_miss_a_distant_peer, members, meta_quorum};
+use super::members::{has_announced_its_stop, may_miss_a_distant_peer, meta_quorum};
 use super::outsiders::standalone_streams;
 use super::routes::{RouteEvidence, RouteState, heartbeat_request, pairs};
 use super::snapshots::GroupSnapshots;
@@ -211,7 +211,7 @@ async fn find_standalone(
             .iter()
             .all(|it| it.decision.blocking.is_empty() && meta_quorum(group, &it.stopping).holds())
         {
-            let silent = members(group).filter(|peer| peer.answer == Answer::None).map(|peer| peer.id);
+            let silent = group.members().filter(|peer| peer.answer == Answer::None).map(|peer| peer.id);
             wanted.extend(silent.filter(|peer| alternatives.iter().any(|it| it.stopping.contains(peer))));
         }
     }
@@ -271,7 +271,7 @@ impl Polls {
         let is_leaving = |peer: &PeerView| peer.answer == Answer::None && has_announced_its_stop(peer);
         if uncertain.into_iter().any(may_miss_a_distant_peer) {
             view = self.poll(servers, DISTANT).await?;
-        } else if groups.iter().any(|group| members(group).any(is_leaving)) {
+        } else if groups.iter().any(|group| group.members().any(is_leaving)) {
             view = self.poll(servers, Duration::ZERO).await?;
         }
         self.domains.extend(groups_of(stops, &view).iter().map(|group| group.domain.clone()));
@@ -350,8 +350,8 @@ fn groups_of<'a>(stops: &[StopRequest], view: &'a ClusterView) -> Vec<&'a GroupV
 
 /// Returns the sets of stopping peers to evaluate: one per peer for `--any`, or else just the named servers.
 fn alternatives(stop: &StopRequest, group: &GroupView) -> Vec<BTreeSet<PeerId>> {
-    if stop.any && members(group).next().is_some() {
-        members(group).map(|peer| [peer.id].into()).collect()
+    if stop.any && group.members().next().is_some() {
+        group.members().map(|peer| [peer.id].into()).collect()
     } else {
         vec![stop.peers()]
     }

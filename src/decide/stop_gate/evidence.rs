@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::assets::AssetDecision;
 use super::decision::{BrokenRoute, EvidenceKind, GateDecision, Safety};
 use super::descriptors::DescriptorEvidence;
-use super::members::{RemainingQuorum, has_stopped_following, is_out, members, meta_quorum};
+use super::members::{RemainingQuorum, has_stopped_following, is_out, meta_quorum};
 use super::routes::{RouteEvidence, RouteState, pairs};
 use super::snapshots::GroupSnapshots;
 use super::{DeletionCause, DoomedServer, KnownGaps, REPLICATED, StopRequest, any};
@@ -200,7 +200,7 @@ impl GroupStop<'_> {
     }
 
     fn meta(&self) -> RemainingQuorum {
-        let staying = members(self.last).map(|peer| peer.id).filter(|peer| !self.stopping.contains(peer));
+        let staying = self.last.members().map(|peer| peer.id).filter(|peer| !self.stopping.contains(peer));
         // The leader's list can show a peer as current before it has applied the meta log.
         let is_counted = |peer: &PeerId| {
             self.last.peer(*peer).is_some_and(|it| it.answer == Answer::Member && !is_out(it))
@@ -245,7 +245,7 @@ impl GroupStop<'_> {
         };
         if !decision.is_refused() {
             let exhausted =
-                members(self.last).filter(is_counted).filter(|peer| descriptors.has_none_left(peer));
+                self.last.members().filter(is_counted).filter(|peer| descriptors.has_none_left(peer));
             decision.unknown.extend(exhausted.map(|peer| {
                 format!(
                     "{} seems to have run out of file descriptors, and then cannot vote. See `metawatch explain open-files`",
@@ -377,7 +377,7 @@ impl GroupStop<'_> {
             spots.insert("conflicting responses arrived with the same server name".to_owned());
         }
         let is_silent = |peer: &&PeerView| matches!(peer.answer, Answer::None | Answer::Unreadable);
-        let silent: Vec<&PeerView> = members(last).filter(is_silent).collect();
+        let silent: Vec<&PeerView> = last.members().filter(is_silent).collect();
         let watched = evidence.last.epoch.opened.since(snapshots.earlier.began);
         for peer in &silent {
             let contact = peer.row.as_ref().filter(|row| !row.offline).and_then(|row| row.last_contact());

@@ -33,10 +33,6 @@ impl RemainingQuorum {
     }
 }
 
-pub(super) fn members(group: &GroupView) -> impl Iterator<Item = &PeerView> {
-    group.peers.iter().filter(|peer| peer.member)
-}
-
 /// Whether a silent peer may just need longer to reply, because no leader reports it as offline or out of
 /// contact.
 pub(super) fn may_miss_a_distant_peer(group: &GroupView) -> bool {
@@ -44,7 +40,7 @@ pub(super) fn may_miss_a_distant_peer(group: &GroupView) -> bool {
         peer.answer == Answer::None
             && peer.row.as_ref().is_none_or(|row| !row.offline && keeps_up(row.active_ns, 0))
     };
-    group.silent_leader.is_some() || members(group).any(may_run)
+    group.silent_leader.is_some() || group.members().any(may_run)
 }
 
 /// Whether the meta leader flags a peer as offline, or has stopped hearing from it. Such a peer may still
@@ -93,7 +89,7 @@ pub(super) fn absence(peer: &PeerView, name: &str) -> String {
 
 /// Counts the peers of the meta group that would still be in sync after the stop.
 pub(super) fn meta_quorum(group: &GroupView, stopping: &BTreeSet<PeerId>) -> RemainingQuorum {
-    let size = members(group).count().max(usize::try_from(group.size.unwrap_or(0)).unwrap_or(usize::MAX));
+    let size = group.members().count().max(usize::try_from(group.size.unwrap_or(0)).unwrap_or(usize::MAX));
     let mut left =
         RemainingQuorum { group: group.key.clone(), in_sync: 0, needed: quorum(size), because: Vec::new() };
     let Some(leader) =
@@ -102,7 +98,7 @@ pub(super) fn meta_quorum(group: &GroupView, stopping: &BTreeSet<PeerId>) -> Rem
         left.because.push("no meta leader could be confirmed".to_owned());
         return left;
     };
-    for peer in members(group).filter(|peer| !stopping.contains(&peer.id)) {
+    for peer in group.members().filter(|peer| !stopping.contains(&peer.id)) {
         let named = peer.name.as_ref().and_then(|name| group.named_leaders.get(name)?.as_ref());
         let row = peer.row.as_ref().filter(|row| !row.offline && !row.offline_unreadable);
         let follows = named == Some(&leader.name) && row.is_some_and(|row| keeps_up(row.active_ns, row.lag));

@@ -8,7 +8,6 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::StopRequest;
-use super::members::members;
 use crate::base::name::{Name, PeerId};
 use crate::base::text::printable;
 use crate::decide::watcher_report::WatcherReport;
@@ -64,10 +63,10 @@ impl DoomedServer {
         watcher: Option<&WatcherReport>,
     ) -> Vec<Self> {
         // Only a complete peer list shows that a server is no peer.
-        let has_list = group.authority.as_ref().is_some_and(|leader| leader.complete);
+        let has_list = group.has_complete_list();
         let was_removed = |server: &&ServerView| {
             let is_meant = stop.any || stop.servers.iter().any(|name| Name::new(name) == server.name);
-            let is_peer = |group: &GroupView| members(group).any(|peer| peer.server_id == server.id);
+            let is_peer = |group: &GroupView| group.members().any(|peer| peer.server_id == server.id);
             is_meant
                 && server.part == Part::Disabled
                 && (server.is_jetstream_configured || watcher.is_some_and(|it| it.saw_removal_of(&server.id)))

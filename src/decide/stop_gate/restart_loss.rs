@@ -6,7 +6,6 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::StopRequest;
-use super::members::members;
 use super::snapshots::GroupSnapshots;
 use crate::base::name::PeerId;
 use crate::observe::replication::{JudgedAsset, JudgedReplica, ReplicaState};
@@ -47,7 +46,7 @@ impl RestartLoss {
         let at_stake =
             going.iter().find(|(_, own)| ![ReplicaState::Offline, ReplicaState::Gap].contains(&own.state));
         let Some((peer, _)) = at_stake.filter(|_| asset.key.consumer.is_none()) else { return Vec::new() };
-        let next_version = stop.next_version.as_deref().or(group.peer(*peer).and_then(version));
+        let next_version = stop.next_version.as_deref().or(group.peer(*peer).and_then(PeerView::version));
         let is_replicated = asset.replicas.len() > 1;
         let is_only_file = !is_replicated && !asset.in_memory && asset.has_messages;
         let losses = [
@@ -84,7 +83,7 @@ pub(super) fn emptied_server(
     stopping: &BTreeSet<PeerId>,
 ) -> Option<String> {
     let (inventory, now_ns) = (snapshots.inventory.as_ref()?, snapshots.earlier.began.wall_ns());
-    let emptied = || members(group).filter(|peer| inventory.came_back_empty(peer, now_ns));
+    let emptied = || group.members().filter(|peer| inventory.came_back_empty(peer, now_ns));
     emptied().next().filter(|_| !emptied().any(|peer| stopping.contains(&peer.id))).map(PeerView::label)
 }
 
@@ -102,9 +101,9 @@ pub(crate) enum Upgrade {
 impl Upgrade {
     /// Returns `None` if no responding peer is older than 2.15.
     pub(super) fn of(group: &GroupView) -> Option<Self> {
-        let is_old = |peer: &&PeerView| version(peer).is_some_and(|it| !scales_in_steps(it));
-        let old = members(group).filter(is_old).min_by_key(|peer| (!peer.leader, &peer.name))?;
-        Some(if !members(group).filter_map(version).any(scales_in_steps) {
+        let is_old = |peer: &&PeerView| peer.version().is_some_and(|it| !scales_in_steps(it));
+        let old = group.members().filter(is_old).min_by_key(|peer| (!peer.leader, &peer.name))?;
+        Some(if !group.members().filter_map(PeerView::version).any(scales_in_steps) {
             Self::NotBegun
         } else if old.leader {
             Self::OldLeader(old.label())
@@ -112,8 +111,4 @@ impl Upgrade {
             Self::NewLeader(old.label())
         })
     }
-}
-
-fn version(peer: &PeerView) -> Option<&str> {
-    Some(peer.load.as_ref()?.version.as_str())
 }

@@ -47,6 +47,5 @@ pub(super) fn is_down_at_limit(asset: &JudgedAsset<'_>) -> bool {
 
 /// Whether a replica can win an election although the storage limit has left it behind.
 pub(super) fn could_elect_a_laggard(asset: &JudgedAsset<'_>, group: &GroupView) -> bool {
-    let mut loads = asset.replicas.keys().filter_map(|peer| group.peer(*peer)?.load.as_ref());
-    loads.any(|load| drops_logged_messages_when_full(load.version.as_str()))
+    asset.replicas.keys().filter_map(|peer| group.peer(*peer)?.version()).any(drops_logged_messages_when_full)
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
-use super::members::{is_out, members};
+use super::members::is_out;
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::EpochData;
@@ -49,7 +49,7 @@ pub(super) enum RouteState {
 pub(super) fn pairs<'a>(group: &'a GroupView, stopping: &BTreeSet<PeerId>) -> Vec<[&'a PeerView; 2]> {
     let stays =
         |peer: &&PeerView| peer.answer == Answer::Member && !is_out(peer) && !stopping.contains(&peer.id);
-    let mut staying: Vec<&PeerView> = members(group).filter(stays).collect();
+    let mut staying: Vec<&PeerView> = group.members().filter(stays).collect();
     staying.sort_by_key(|peer| &peer.name);
     let later = |(place, one): (usize, &&'a PeerView)| {
         staying[place + 1..].iter().map(|other| [*one, *other]).collect::<Vec<_>>()

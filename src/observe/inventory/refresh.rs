@@ -70,13 +70,12 @@ impl InventoryRefresh {
             };
             (target, server)
         };
-        let listed = group.led && group.authority.as_ref().is_some_and(|leader| leader.complete);
-        let members = group.peers.iter().filter(|peer| peer.member).map(|peer| peer.id);
+        let listed = group.led && group.has_complete_list();
         Self {
             group: group.key.clone(),
             targets,
             empty: empty.into_iter().map(reporter).collect(),
-            members: listed.then(|| members.collect()),
+            members: listed.then(|| group.members().map(|peer| peer.id).collect()),
             stored: StoreUsage::of_group(group),
             before: before.cloned().unwrap_or_default(),
         }

@@ -59,7 +59,7 @@ impl MissingRoute {
     /// Returns the state of a route that this epoch shows to be missing, and that was not confirmed missing before.
     fn seen(before: Option<Streak>, ends: [&PeerView; 2], epoch: &EpochData) -> Self {
         let streak = Streak::again(before, epoch);
-        if epoch.opened.since(streak.since) < MISSING_MIN || !ends.into_iter().all(runs) {
+        if epoch.opened.since(streak.since) < MISSING_MIN || !ends.into_iter().all(PeerView::is_alive) {
             return Self::New(streak);
         }
         let while_running = Some(Streak::again(None, epoch));
@@ -70,7 +70,8 @@ impl MissingRoute {
 impl Outage {
     /// Records another epoch. `is_shown` is whether it has any evidence about the route.
     fn again(mut self, ends: [&PeerView; 2], is_shown: bool, epoch: &EpochData) -> Self {
-        self.down_epochs = if ends.into_iter().all(runs) { 0 } else { self.down_epochs.saturating_add(1) };
+        self.down_epochs =
+            if ends.into_iter().all(PeerView::is_alive) { 0 } else { self.down_epochs.saturating_add(1) };
         // One lost reply must not restart the timer, or a lossy network could put off the page forever.
         if self.down_epochs >= STANDING_EPOCHS_MIN {
             self.while_running = None;
@@ -152,7 +153,7 @@ impl RouteMesh {
         };
         let is_alone = group.answering <= 1 && first.routes.is_empty() && first.gateways.is_empty();
         self.alone = is_alone.then_some((*id, first.active_servers == 1));
-        let members: Vec<&PeerView> = group.peers.iter().filter(|peer| peer.member).collect();
+        let members: Vec<&PeerView> = group.members().collect();
         self.stalls.retain(|id| group.peer(id).is_some_and(|peer| peer.member));
         for (receiver, report) in members.iter().filter_map(|peer| Some((*peer, reports.get(&peer.id)?))) {
             for sender in &members {
@@ -215,10 +216,4 @@ impl RouteMesh {
             }
         }
     }
-}
-
-/// Whether there is evidence that the peer is running. An open route is not enough, because the routes of a
-/// frozen server stay open until they time out.
-fn runs(peer: &PeerView) -> bool {
-    peer.answer != Answer::None || peer.symptoms.is_running()
 }

@@ -274,10 +274,9 @@ impl Restarts {
     /// Records the server ID of a silent peer, so that a later restart counts as a crash. Skips peers that
     /// are known to be alive or announced their stop.
     fn track_silence(&mut self, peer: &PeerView, led: bool, now: Stamp) {
-        let symptoms = &peer.symptoms;
-        if peer.has_other_sign_of_life() || symptoms.announced.is_some() || symptoms.flag_announced {
+        if peer.has_other_sign_of_life() || peer.has_announced_stop() {
             self.silent.remove(&peer.id);
-        } else if symptoms.silence.is_some_and(|silence| silence.duration() >= SILENCE_MIN) {
+        } else if peer.symptoms.silence.is_some_and(|silence| silence.duration() >= SILENCE_MIN) {
             // Keep the saved server ID, because a watcher that restarted during the silence has never seen
             // it.
             let known =

@@ -35,7 +35,7 @@ impl UnheardPeers {
 
     pub(super) fn update(&mut self, group: &GroupView, opened: Stamp) {
         let (mut before, has_majority) = (std::mem::take(&mut self.0), group.has_majority());
-        for peer in group.peers.iter().filter(|peer| peer.member && !is_heard(peer, has_majority)) {
+        for peer in group.members().filter(|peer| !is_heard(peer, has_majority)) {
             let answers = peer.answer != Answer::None || peer.symptoms.answers_statsz;
             // One lost reply doesn't reset the timer. A longer silence does, and is handled by other rules.
             if !answers && peer.symptoms.silence.is_some_and(|silence| silence.epochs >= SILENT_EPOCHS_MIN) {

@@ -301,7 +301,7 @@ pub(super) fn new_names(examined: &ExaminedPeer<'_>) -> Option<String> {
     // A server that was already responding while the peer was up cannot be the peer under a new name.
     let is_new =
         |other: &&PeerView| examined.context.history.first_heard(group, other.id) > examined.peer.last_heard;
-    let missing = group.peers.iter().filter(|other| other.member && other.answer == Answer::None);
+    let missing = group.members().filter(|other| other.answer == Answer::None);
     let missing = Some(missing.take(MESH_MAX + 1).count()).filter(|missing| *missing <= MESH_MAX)?;
     let new = group.peers.iter().filter(|other| other.outsider).filter(is_new).count();
     let names = names(group.outsiders.iter()).filter(|_| new >= missing)?;

@@ -8,13 +8,13 @@
 
 use std::time::Duration;
 
-use super::{Explanation, is_alive};
+use super::Explanation;
 use crate::base::name::Name;
 use crate::base::stamp::human_duration;
 use crate::base::text::join_some;
 use crate::decide::check::Context;
 use crate::decide::check::attribution::{Attribution, NAMED_MAX};
-use crate::decide::check::clusters::{self, has_announced_stop, is_lost_to_leader};
+use crate::decide::check::clusters::{self, is_lost_to_leader};
 use crate::decide::check::meta_001::out_of_contact_for;
 use crate::observe::view::{Answer, GroupView, PeerView};
 
@@ -33,7 +33,7 @@ pub(super) fn explain(group: &GroupView, peer: &PeerView, context: &Context<'_>)
     // Leaf nodes that extend the meta group have no gateways, so a dead gateway connection cannot explain
     // their outage.
     let has_gateways = [far_end, &peer.cluster].into_iter().all(|it| context.history.has_gateways_to(it));
-    if !is_alive(peer) || *far_end == peer.cluster || !has_gateways {
+    if !peer.is_alive() || *far_end == peer.cluster || !has_gateways {
         return None;
     }
     // A dead gateway connection into the peer's cluster cuts off that whole cluster at once.
@@ -81,11 +81,11 @@ fn silent_hosts<'a>(
     // A server whose process exited cannot cut off other peers: its gateway connections close, and the other
     // ends reconnect at once.
     let has_exited = |host: &PeerView| {
-        has_announced_stop(host)
+        host.has_announced_stop()
             || (host.symptoms.routes_closed && !context.history.routes_went_stale(group, host))
     };
     let out_for = unreachable_for(peer, context);
-    let hosts = clusters::members(group, cluster).filter(|host| !is_alive(host) && !has_exited(host));
+    let hosts = clusters::members(group, cluster).filter(|host| !host.is_alive() && !has_exited(host));
     let hosts = hosts.filter_map(|host| {
         let answered = host.last_heard.map(|at| context.now.since(at));
         let silent_for = answered.into_iter().chain(host.leader_heard).min()?;

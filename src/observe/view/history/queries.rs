@@ -124,7 +124,7 @@ impl History {
     /// Whether some responding peer was already running when the silent peers last responded. A server that
     /// has just started is no evidence of a partition, because it may not have connected yet.
     pub(crate) fn has_survivor(&self, group: &GroupView) -> bool {
-        let with = |answer| group.peers.iter().filter(move |peer| peer.member && peer.answer == answer);
+        let with = |answer| group.members().filter(move |peer| peer.answer == answer);
         let Some(lost_at) = with(Answer::None).filter_map(|peer| peer.last_heard).max() else { return false };
         with(Answer::Member).any(|peer| self.run_first_heard(&group.domain, peer.id) <= Some(lost_at))
     }

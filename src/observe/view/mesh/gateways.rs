@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::runs;
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::EpochData;
@@ -180,7 +179,7 @@ impl<'a> Clusters<'a> {
         for peer in placed {
             let report = reports.get(&peer.id);
             clusters.known.insert(&peer.cluster);
-            clusters.running.extend(runs(peer).then_some(&peer.cluster));
+            clusters.running.extend(peer.is_alive().then_some(&peer.cluster));
             if let Some(report) = report {
                 clusters.listed.entry(&peer.cluster).or_default().extend(&report.gateways);
             }
@@ -192,7 +191,7 @@ impl<'a> Clusters<'a> {
         // Peers behind a broken gateway never respond to us, so we don't know their cluster. If the leader
         // still hears from such a peer, assume that the unidentified clusters in the gateway lists are
         // running.
-        if unplaced.into_iter().any(runs) {
+        if unplaced.into_iter().any(PeerView::is_alive) {
             let others = clusters.listed.values().flatten().filter(|name| !clusters.known.contains(*name));
             clusters.running.extend(others);
         }

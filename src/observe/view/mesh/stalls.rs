@@ -70,7 +70,6 @@ impl RouteStalls {
             self.0.insert(ends, fresh(route.clone(), None));
             return;
         };
-        let is_stopping = sender.symptoms.announced.is_some() || sender.symptoms.flag_announced;
         match count.route.advance(route) {
             Traffic::Received(_) => count = fresh(count.route, Some(epoch.closed)),
             Traffic::Reconnected => {
@@ -78,7 +77,7 @@ impl RouteStalls {
             }
             // A frozen or isolated server sends nothing either, and neither does one in lame duck mode (nats-server
             // 2.15, `server/events.go`, `limitStatsz`), so this time doesn't count against the route.
-            Traffic::Idle if !super::runs(sender) || is_stopping => {
+            Traffic::Idle if !sender.is_alive() || sender.has_announced_stop() => {
                 (count.since, count.is_uncertain) = (count.since.and(Some(epoch.closed)), false);
             }
             Traffic::Idle => {
@@ -95,7 +94,6 @@ impl RouteStalls {
 /// Returns how long a working route may be idle. That depends on the sender's version, for which the
 /// receiver's version stands in if the sender doesn't respond.
 fn idle_max(sender: &PeerView, receiver: &PeerView) -> Duration {
-    let load = sender.load.as_ref().or(receiver.load.as_ref());
-    let is_new = load.is_some_and(|load| version::has_frequent_heartbeats(load.version.as_str()));
+    let is_new = sender.version().or(receiver.version()).is_some_and(version::has_frequent_heartbeats);
     if is_new { ROUTE_IDLE_MAX } else { IDLE_MAX_OF_OLD }
 }

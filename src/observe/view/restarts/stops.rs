@@ -43,9 +43,8 @@ impl Stops {
         let was_stopped = |other: &PeerView| {
             self.0.iter().any(|stop| stop.peer == other.id && (first.at..=last.at).contains(&stop.at))
         };
-        let is_neighbour =
-            |other: &&PeerView| other.member && other.id != peer.id && other.cluster == peer.cluster;
-        let mut others = group.peers.iter().filter(is_neighbour).peekable();
+        let is_neighbour = |other: &&PeerView| other.id != peer.id && other.cluster == peer.cluster;
+        let mut others = group.members().filter(is_neighbour).peekable();
         let is_rolled = others.peek().is_some() && others.all(was_stopped);
         row.windows(2).all(follows) && !is_rolled
     }
