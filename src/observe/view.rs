@@ -139,7 +139,7 @@ pub(crate) fn merge(epoch: &EpochData, history: &mut History, rules: &Rules) -> 
 /// Returns the timing and the response statistics of an epoch.
 pub(crate) fn facts(epoch: &EpochData, history: &History) -> EpochFacts {
     let missing = epoch.missing().take(NAMED_MAX).map(|missing| {
-        let name = missing.name.as_ref().or_else(|| history.name_of(&missing.key));
+        let name = missing.name.as_ref().or_else(|| Some(&history.server(&missing.key)?.name));
         name.cloned().unwrap_or_else(|| Name::new(&label(None, missing.key.peer)))
     });
     let rejects = epoch.rejects.iter().take(NAMED_MAX).map(|reject| {

@@ -32,7 +32,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
     } else if let Some(open) = without_data(check, group, None, context) {
         // A watcher that inherited the alert without seeing the crash loop must observe a full `LOOP_WINDOW`
         // without crashes before resolving it.
-        let calm_since = group.first_heard.max(restarts.recent().back().map(|crash| crash.at));
+        let calm_since = group.first_heard.max(restarts.recent.back().map(|crash| crash.at));
         let is_calm = calm_since.is_some_and(|since| context.now.since(since) > LOOP_WINDOW);
         let is_over = group.led && (restarts.has_seen_a_loop() || is_calm);
         results.push(if is_over { open.with(Verdict::Clear) } else { open });
@@ -40,7 +40,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Ve
 }
 
 fn explain(mut result: Finding, group: &GroupView, restarts: &Restarts, found: CrashLoop) -> Finding {
-    let recent = restarts.recent();
+    let recent = &restarts.recent;
     let all: BTreeSet<PeerId> = recent.iter().map(|crash| crash.peer).collect();
     // A watcher that has taken over may know about the crash loop but not the crashes that started it. In
     // that case, name all peers that crashed recently.

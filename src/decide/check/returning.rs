@@ -30,7 +30,7 @@ pub(super) fn has_returned(
 /// returning server and the servers that send it data.
 pub(super) fn is_behind_a_catch_up(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
     let Some(silence) = peer.symptoms.silence else { return false };
-    let alive = context.history.last_sign_of_life(&group.key, peer.id).unwrap_or(silence.since);
+    let alive = context.history.trackers(group, peer).silence.last_sign_of_life().unwrap_or(silence.since);
     let may_live =
         !peer.symptoms.still_receive.is_empty() || silence.until.since(alive) <= CATCH_UP_DELAY_MAX;
     may_live

@@ -134,7 +134,7 @@ impl InventoryKeeper {
                 (host.outdated, host.run) = (true, None);
             }
             // An outage also makes an inventory old, but hides no deletion from the watcher that saw it begin.
-            if !continuity.has_ended() {
+            if !continuity.has_ended {
                 *continuity = Default::default();
             }
         }

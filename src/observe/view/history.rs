@@ -26,7 +26,7 @@ use super::trackers::Trackers;
 use super::unheard::UnheardPeers;
 use super::{ClusterView, Streak, UnagreedRemoval};
 use crate::base::name::{Name, PeerId};
-use crate::base::rare::Rare;
+use crate::base::rare::{Rare, StaticDefault};
 use crate::base::rules::{Rules, SLOW_LEADER_WAIT};
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Ended, EpochData, Respondent, ServerKey};
@@ -185,6 +185,11 @@ pub(super) fn base_key(domain: &Name) -> Name {
 }
 
 impl GroupHistory {
+    /// Returns a peer's trackers, which hold no evidence if the peer is unknown.
+    pub(super) fn trackers(&self, peer: PeerId) -> &Trackers {
+        self.peers.get(&peer).map_or(Trackers::static_default(), |peer| &peer.trackers)
+    }
+
     /// Whether we have waited long enough for a slow leader's peer list. The leader's own silence can't measure
     /// the wait, because each late reply shortens it.
     pub(super) fn is_list_overdue(&self) -> bool {
@@ -211,18 +216,17 @@ impl GroupHistory {
 }
 
 impl History {
-    /// Returns the last known name of a server.
-    pub(super) fn name_of(&self, key: &ServerKey) -> Option<&Name> {
-        self.servers.get(key).map(|server| &server.name)
-    }
-
     pub(super) fn server(&self, key: &ServerKey) -> Option<&ServerHistory> {
         self.servers.get(key).map(Box::as_ref)
     }
 
+    fn server_in(&self, domain: &Name, peer: PeerId) -> Option<&ServerHistory> {
+        self.server(&ServerKey { peer, domain: domain.clone() })
+    }
+
     /// Returns the time of this watcher's first response from the peer's current server process.
     pub(crate) fn run_first_heard(&self, domain: &Name, peer: PeerId) -> Option<Stamp> {
-        let server = self.server(&ServerKey { peer, domain: domain.clone() })?;
+        let server = self.server_in(domain, peer)?;
         server.runs.new_run().map(|new| new.at).or(server.first_heard)
     }
 
@@ -295,8 +299,7 @@ impl History {
         let (Some(group), Some((_, now))) = (self.groups.get_mut(&key), self.openings.back()) else {
             return false;
         };
-        let is_silent =
-            group.peers.get(&server.peer).is_some_and(|peer| peer.trackers.silence.streak().is_some());
+        let is_silent = group.trackers(server.peer).silence.streak().is_some();
         group.meta_health.receive(server.peer, report, is_silent, *now)
     }
 

@@ -222,7 +222,7 @@ impl MembershipEvidence<'_> {
     fn has_left(&self, group: &GroupHistory, id: PeerId) -> bool {
         let server = ServerKey { peer: id, domain: group.domain.clone() };
         let answer = self.reply_index.of(&server, self.history, &group.clusters);
-        let was_off = group.peers.get(&id).is_some_and(|peer| peer.trackers.off.has_own_reason());
+        let was_off = group.trackers(id).off.has_own_reason();
         let is_full = self.reply_index.advisories_of(id).iter().any(|(_, advisory)| {
             advisory.domain == group.domain && matches!(advisory.kind, AdvisoryKind::OutOfStorage { .. })
         });
@@ -283,7 +283,7 @@ impl MembershipEvidence<'_> {
 
 fn as_removed(id: PeerId, peer: Option<&PeerHistory>, run: Name, size_before: u64, at: Stamp) -> RemovedPeer {
     let state = match peer.map(|peer| &peer.trackers) {
-        Some(trackers) if trackers.peer_list.said_removed() => Removed::Reported,
+        Some(trackers) if trackers.peer_list.said_removed => Removed::Reported,
         Some(trackers) if !trackers.flag.is_set() && trackers.silence.streak().is_none() => Removed::Running,
         Some(_) | None => Removed::Down,
     };

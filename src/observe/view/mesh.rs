@@ -35,7 +35,7 @@ pub(crate) struct RouteMesh {
     /// The last epoch that showed that no route or gateway is missing.
     complete_at: Option<Stamp>,
     /// The only responding peer, if it has no route or gateway. The flag is set if its `active_servers` is 1.
-    alone: Option<(PeerId, bool)>,
+    pub(super) alone: Option<(PeerId, bool)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -122,10 +122,6 @@ impl RouteMesh {
 
     pub(super) fn has_missing_connections(&self) -> bool {
         !self.missing.is_empty() || self.stalls.is_uncertain() || self.gateways.has_missing_connections()
-    }
-
-    pub(super) fn alone(&self) -> Option<(PeerId, bool)> {
-        self.alone
     }
 
     pub(super) fn after_gap(&mut self) {

@@ -31,7 +31,7 @@ const SAME_RUN_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Restarts {
-    recent: VecDeque<Crash>,
+    pub(crate) recent: VecDeque<Crash>,
     /// The IDs of the server processes that stopped on purpose, whose restarts are therefore not crashes.
     stopped: VecDeque<Name>,
     pub(crate) announced: Stops,
@@ -102,10 +102,6 @@ fn is_flagged_early_by_all(peer: &PeerView, now: Stamp) -> bool {
 }
 
 impl Restarts {
-    pub(crate) fn recent(&self) -> &VecDeque<Crash> {
-        &self.recent
-    }
-
     pub(crate) fn running_loop(&self, now: Stamp) -> Option<CrashLoop> {
         self.last_loop.filter(|found| now.since(found.until) <= LOOP_WINDOW)
     }

@@ -21,15 +21,15 @@ use crate::base::stamp::Stamp;
 
 /// The evidence about one peer that is kept between epochs. For a healthy peer, every field has its default.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Trackers {
+pub(crate) struct Trackers {
     pub(super) announcement: announcement::AnnouncementTracker,
-    pub(super) silence: silence::SilenceTracker,
-    pub(super) stuck: stuck::StuckTracker,
+    pub(crate) silence: silence::SilenceTracker,
+    pub(crate) stuck: stuck::StuckTracker,
     pub(super) off: jetstream_off::JetStreamOff,
     pub(super) contact: leader_contact::LeaderContact,
     pub(super) flag: flag::OfflineFlagTracker,
     pub(super) follower_flag: follower_flag::FollowerFlag,
-    pub(super) routes: routes::RouteTracker,
+    pub(crate) routes: routes::RouteTracker,
     pub(super) peer_list: peer_list::PeerListTracker,
 }
 

@@ -112,12 +112,10 @@ fn cause_facts(examined: &ExaminedPeer<'_>) -> Facts {
     let ExaminedPeer { group, peer, context, .. } = *examined;
     let (symptoms, history) = (&*peer.symptoms, context.history);
     let responds = peer.answer != Answer::None;
-    let went_stale = history.routes_went_stale(group, peer);
-    let has_route = symptoms.routes.values().any(|route| *route == Route::Held)
-        && history.has_established_route(group, peer);
-    let direct = history
-        .meta_health(group, peer.id)
-        .filter(|own| !has_route && own.replies_directly(peer, went_stale));
+    let routes = &history.trackers(group, peer).routes;
+    let has_route = symptoms.routes.values().any(|route| *route == Route::Held) && routes.are_established();
+    let health = history.meta_health(group, peer.id);
+    let direct = health.filter(|own| !has_route && own.replies_directly(peer, routes.went_stale));
     Facts::default()
         .with(RespondsToJsz, responds)
         .with(RespondsAsDisabled, peer.answer == Answer::Disabled)
@@ -135,7 +133,7 @@ fn cause_facts(examined: &ExaminedPeer<'_>) -> Facts {
         .with(OrderlyStop, symptoms.announced.is_some() || (symptoms.flag_announced && !responds))
         .with(NeverHeard, peer.row.is_some() && peer.last_heard.is_none() && peer.leader_heard.is_none())
         .with(RoutesHeld, symptoms.routes_held)
-        .with(RoutesWentStale, went_stale)
+        .with(RoutesWentStale, routes.went_stale)
         .with(RoutesClosed, symptoms.routes_closed)
         .with(ClosingMeansCrash, closing_means_crash(examined))
         .with(ComingBack, peer.is_coming_back(context.now))
@@ -153,11 +151,9 @@ fn closing_means_crash(examined: &ExaminedPeer<'_>) -> bool {
     // every peer that sends one, so an unflagged peer did not announce a stop.
     let is_unflagged = peer.row.as_ref().is_some_and(|row| !row.offline);
     let unannounced = peer.watched_since_heard || (is_unflagged && !may_have_timed_out(examined));
-    unannounced
-        && peer.symptoms.gateways.is_empty()
-        && !has_reopened(peer)
-        && context.history.route_closed_at_survivor(group, peer)
-        && !context.history.routes_outlived_pings(group, peer)
+    let routes = &context.history.trackers(group, peer).routes;
+    let were_closed_early = routes.closed_at_survivor && !routes.outlived_pings;
+    unannounced && were_closed_early && peer.symptoms.gateways.is_empty() && !has_reopened(peer)
 }
 
 /// Whether the peer has been gone for so long that its routes would have timed out even without a crash.

@@ -155,7 +155,7 @@ fn path_facts(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Fact
             lacks_route && leader_hears && meta_104::CHECK.is_chosen(context.rules) && !was_reported_stuck(),
         )
         .with(SlowToRespond, (sends || peer.has_other_sign_of_life()) && is_reachable)
-        .with(Stuck, history.is_stuck(group, peer) && symptoms.is_running())
+        .with(Stuck, history.trackers(group, peer).stuck.is_stuck() && symptoms.is_running())
         .with(DelayedByCatchUp, is_behind_a_catch_up(group, peer, context))
         .with(StillSending, may_miss_heartbeats(peer))
 }

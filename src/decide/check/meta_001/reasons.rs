@@ -22,10 +22,8 @@ pub(super) fn has_reopened(peer: &PeerView) -> bool {
 }
 
 pub(super) fn last_sign_of_life(examined: &ExaminedPeer<'_>) -> Option<Stamp> {
-    examined
-        .peer
-        .last_heard
-        .max(examined.context.history.last_sign_of_life(&examined.group.key, examined.peer.id))
+    let ExaminedPeer { group, peer, context, .. } = *examined;
+    peer.last_heard.max(context.history.trackers(group, peer).silence.last_sign_of_life())
 }
 
 fn gone_since(examined: &ExaminedPeer<'_>) -> Option<Stamp> {

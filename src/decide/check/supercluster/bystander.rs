@@ -82,7 +82,7 @@ fn silent_hosts<'a>(
     // ends reconnect at once.
     let has_exited = |host: &PeerView| {
         host.has_announced_stop()
-            || (host.symptoms.routes_closed && !context.history.routes_went_stale(group, host))
+            || (host.symptoms.routes_closed && !context.history.trackers(group, host).routes.went_stale)
     };
     let out_for = unreachable_for(peer, context);
     let hosts = clusters::members(group, cluster).filter(|host| !host.is_alive() && !has_exited(host));

@@ -23,7 +23,7 @@ pub(crate) struct ProcessContinuity {
     /// When any of the tracked processes last responded.
     pub(crate) seen_ns: i64,
     /// Whether none of the tracked processes responded in the last epoch.
-    has_ended: bool,
+    pub(crate) has_ended: bool,
     /// What the group stored when all tracked processes last responded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stored: Option<StoreUsage>,
@@ -92,11 +92,6 @@ impl ProcessContinuity {
         has_changed
     }
 
-    /// Whether none of the tracked processes responded when they were last polled.
-    pub(crate) fn has_ended(&self) -> bool {
-        self.has_ended
-    }
-
     /// Whether all servers restarted together: every tracked process is gone, and none appears in `snapshot`.
     pub(crate) fn is_broken(&self, snapshot: &AssetSnapshot) -> bool {
         let ids =
@@ -113,11 +108,6 @@ impl ProcessContinuity {
     /// Whether a server listed streams in the last inventory, and has reported none since.
     pub(crate) fn has_given_up_all(&self, peer: &PeerId) -> bool {
         self.processes.get(peer).is_some_and(|run| run.streams > 0 && run.given_up >= run.streams)
-    }
-
-    /// Whether all tracked processes were last seen before `time_ns`.
-    pub(crate) fn ended_before(&self, time_ns: i64) -> bool {
-        self.seen_ns < time_ns
     }
 
     /// Whether deletions can explain `gone` missing streams, because a server's stream count dropped by that

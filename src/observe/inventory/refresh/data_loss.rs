@@ -169,7 +169,7 @@ impl InventoryBuilder<'_> {
         if self.is_after_full_restart
             && fallen.is_none()
             && records.before_recreation(stream).is_some_and(|old| stream.sequence < old)
-            && continuity.ended_before(stream.created_ns)
+            && continuity.seen_ns < stream.created_ns
             && self.refresh.before.placement_of(stream.key).is_some()
         {
             let (key, members) = (stream.key.clone(), stream.replicas.keys().copied().collect());

@@ -86,9 +86,7 @@ impl History {
     /// Returns the domains in which a peer of a group has missed the last epoch, or may lack routes.
     fn domains_needing_route_check(&self) -> BTreeSet<&Name> {
         let has_one = |group: &GroupHistory| {
-            let silent = |peer: &PeerId| {
-                group.peers.get(peer).is_some_and(|peer| peer.trackers.silence.streak().is_some())
-            };
+            let silent = |peer: &PeerId| group.trackers(*peer).silence.streak().is_some();
             let is_alone = group.leaderless.is_some() && group.members.len() == 1;
             is_alone
                 || group.mesh.has_missing_connections()

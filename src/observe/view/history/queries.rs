@@ -2,33 +2,19 @@
 
 use std::time::Duration;
 
-use super::{History, ServerHistory};
-use crate::base::name::{Name, PeerId};
+use super::History;
+use crate::base::name::PeerId;
+use crate::base::rare::StaticDefault;
 use crate::base::stamp::Stamp;
-use crate::observe::epoch::ServerKey;
 use crate::observe::view::mesh::RouteMesh;
 use crate::observe::view::restarts::Restarts;
 use crate::observe::view::trackers::Trackers;
 use crate::observe::view::{Answer, GroupView, MetaHealth, PeerView, Route};
 
 impl History {
-    fn server_of(&self, group: &GroupView, peer: PeerId) -> Option<&ServerHistory> {
-        self.server(&ServerKey { peer, domain: group.domain.clone() })
-    }
-
-    fn trackers_of(&self, group: &GroupView, peer: &PeerView) -> Option<&Trackers> {
-        Some(&self.group(&group.key)?.peers.get(&peer.id)?.trackers)
-    }
-
-    /// Returns the last time at which a silent peer was known to be alive, from its `STATSZ` reply or its
-    /// leader's contact.
-    pub(crate) fn last_sign_of_life(&self, group: &Name, peer: PeerId) -> Option<Stamp> {
-        self.group(group)?.peers.get(&peer)?.trackers.silence.last_sign_of_life()
-    }
-
-    /// Whether a peer has left `JSZ` unanswered for too long while it was running and reachable.
-    pub(crate) fn is_stuck(&self, group: &GroupView, peer: &PeerView) -> bool {
-        self.trackers_of(group, peer).is_some_and(|of| of.stuck.is_stuck())
+    /// Returns the evidence about a peer that is kept between epochs.
+    pub(crate) fn trackers(&self, group: &GroupView, peer: &PeerView) -> &Trackers {
+        self.group(&group.key).map_or(Trackers::static_default(), |group| group.trackers(peer.id))
     }
 
     pub(crate) fn restarts(&self, group: &GroupView) -> Option<&Restarts> {
@@ -64,17 +50,17 @@ impl History {
 
     /// Returns the time of a peer's first response, if this watcher received that response itself.
     pub(crate) fn first_heard(&self, group: &GroupView, peer: PeerId) -> Option<Stamp> {
-        self.server_of(group, peer)?.first_heard
+        self.server_in(&group.domain, peer)?.first_heard
     }
 
     pub(crate) fn restarted_at(&self, group: &GroupView, peer: PeerId) -> Option<Stamp> {
-        Some(self.server_of(group, peer)?.runs.new_run()?.at)
+        Some(self.server_in(&group.domain, peer)?.runs.new_run()?.at)
     }
 
     /// Returns the only responding peer, if it has had no route since it started. Our requests then cannot
     /// reach the other peers, so their silence doesn't mean that they are down.
     pub(crate) fn started_alone<'a>(&self, group: &'a GroupView) -> Option<&'a PeerView> {
-        let (id, knows_nobody) = self.mesh(group)?.alone()?;
+        let (id, knows_nobody) = self.mesh(group)?.alone?;
         let others = || group.peers.iter().filter(|peer| peer.id != id);
         let never_met = match others().filter_map(|peer| peer.last_heard).max() {
             Some(heard) => self.restarted_at(group, id) > Some(heard),
@@ -90,35 +76,14 @@ impl History {
     /// Whether the servers that respond have lost all connections to a silent peer, whichever side is at
     /// fault.
     pub(crate) fn is_unreachable(&self, group: &GroupView, peer: &PeerView) -> bool {
-        self.trackers_of(group, peer).is_some_and(|of| of.routes.is_unreachable())
-            && !peer.has_other_sign_of_life()
-    }
-
-    /// Whether the routes to a silent peer stayed open for a while although it showed no activity.
-    pub(crate) fn routes_went_stale(&self, group: &GroupView, peer: &PeerView) -> bool {
-        self.trackers_of(group, peer).is_some_and(|of| of.routes.went_stale)
+        self.trackers(group, peer).routes.is_unreachable() && !peer.has_other_sign_of_life()
     }
 
     /// Whether a silent peer resumed activity in this epoch, for the first time since its routes went stale
     /// (open but idle).
     pub(crate) fn has_just_revived(&self, group: &GroupView, peer: &PeerView) -> bool {
-        let revived = self.trackers_of(group, peer).and_then(|of| of.routes.revived);
+        let revived = self.trackers(group, peer).routes.revived;
         peer.symptoms.silence.is_some_and(|silence| revived == Some(silence.until))
-    }
-
-    /// Whether the routes to a silent peer were open for so long that they may have timed out.
-    pub(crate) fn routes_outlived_pings(&self, group: &GroupView, peer: &PeerView) -> bool {
-        self.trackers_of(group, peer).is_some_and(|of| of.routes.outlived_pings)
-    }
-
-    /// Whether a route to a silent peer has lasted for longer than it takes to reject one.
-    pub(crate) fn has_established_route(&self, group: &GroupView, peer: &PeerView) -> bool {
-        self.trackers_of(group, peer).is_some_and(|of| of.routes.are_established())
-    }
-
-    /// Whether a route to a silent peer closed although the server at its other end kept running.
-    pub(crate) fn route_closed_at_survivor(&self, group: &GroupView, peer: &PeerView) -> bool {
-        self.trackers_of(group, peer).is_some_and(|of| of.routes.closed_at_survivor)
     }
 
     /// Whether some responding peer was already running when the silent peers last responded. A server that
@@ -144,7 +109,6 @@ impl History {
     /// Whether a peer that should be reachable has sent heavy traffic over its routes since it stopped
     /// responding to us, and is still sending.
     pub(crate) fn is_flooding(&self, group: &GroupView, peer: &PeerView) -> bool {
-        self.trackers_of(group, peer).is_some_and(|of| of.routes.is_flooding())
-            && self.is_within_reach(group, peer)
+        self.trackers(group, peer).routes.is_flooding() && self.is_within_reach(group, peer)
     }
 }

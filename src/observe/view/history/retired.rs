@@ -17,7 +17,7 @@ use crate::observe::epoch::EpochData;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Retirements {
     /// The groups in `--retired`, and when this watcher started.
-    listed: BTreeSet<Name>,
+    pub(super) listed: BTreeSet<Name>,
     started: Option<Stamp>,
     /// Whether this watcher has none of the addresses with which it last ran.
     has_new_addresses: bool,
@@ -31,10 +31,6 @@ pub(super) struct Retirements {
 }
 
 impl Retirements {
-    pub(super) fn lists_any(&self) -> bool {
-        !self.listed.is_empty()
-    }
-
     /// Whether a group has responded since this watcher started, to us or to the watcher whose history we
     /// inherited.
     fn has_responded(&self, group: &GroupHistory) -> bool {

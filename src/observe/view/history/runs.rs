@@ -139,7 +139,7 @@ impl History {
         // that is down.
         let names = self.restored_names.merged_with(peers.filter_map(|peer| peer.name.as_ref()));
         // After the last group is retired, overwrite its record, or it would return once the setting is removed.
-        let has_retired_all = self.retirements.lists_any() && self.restored_runs.is_empty();
+        let has_retired_all = !self.retirements.listed.is_empty() && self.restored_runs.is_empty();
         (!groups.is_empty() || has_retired_all).then_some(SavedRuns {
             at_ns: now.wall_ns(),
             confirmed_ns: None,
@@ -179,7 +179,7 @@ impl History {
     /// Whether a server without a domain has the same name and cluster as one of the group's peers. It could
     /// be mistaken for that peer restarted without its `jetstream` block.
     fn has_namesake(&self, group: &GroupHistory) -> bool {
-        let without_domain = |peer: &PeerId| self.server(&ServerKey { peer: *peer, domain: Name::default() });
+        let without_domain = |peer: &PeerId| self.server_in(&Name::default(), *peer);
         !group.domain.is_empty()
             && group.members.iter().filter_map(without_domain).any(|it| group.clusters.contains(&it.cluster))
     }

@@ -298,8 +298,7 @@ impl SavedGroup {
 
 impl SavedPeer {
     fn of(id: PeerId, peer: &PeerHistory, group: &GroupHistory, history: &History, now: Stamp) -> Self {
-        let key = ServerKey { peer: id, domain: group.domain.clone() };
-        let server = history.server(&key);
+        let server = history.server_in(&group.domain, id);
         let name = peer.name.clone().or_else(|| server.map(|server| server.name.clone()));
         let is_of_name = name.as_ref().is_some_and(|name| PeerId::of_server(name.as_str()) == id);
         Self {

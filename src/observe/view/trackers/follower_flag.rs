@@ -33,7 +33,7 @@ impl FollowerFlag {
             (false, false) => Self::Clear,
             (false, true) => Self::Stale,
             // A server announces its stop before it closes its routes.
-            (true, true) if *self == Self::Clear && is_early && !routes.were_lost() => Self::Early,
+            (true, true) if *self == Self::Clear && is_early && !routes.were_lost => Self::Early,
             (true, _) => *self,
         };
     }

@@ -50,7 +50,7 @@ impl LeaderContact {
         // from the peer.
         let active = active.filter(|active| group.led_for.is_none_or(|led| *active <= led.at_least));
         let missed = silence.streak().map_or(epoch.opened, |streak| streak.since);
-        let missed = silence.leader_heard_until().map_or(missed, |until| until.max(missed));
+        let missed = silence.leader_heard_until.map_or(missed, |until| until.max(missed));
         let since = self.none_since.unwrap_or(epoch.opened.min(missed));
         let away = active.unwrap_or(epoch.closed.since(since));
         (self.none_since, self.lost) = (active.is_none().then_some(since), away > rules.lost_contact);

@@ -8,14 +8,10 @@ use crate::observe::view::{Answer, Streak, Symptoms};
 pub(crate) struct PeerListTracker {
     absent_epochs: u32,
     unlisted: Option<Streak>,
-    said_removed: bool,
+    pub(crate) said_removed: bool,
 }
 
 impl PeerListTracker {
-    pub(crate) fn said_removed(&self) -> bool {
-        self.said_removed
-    }
-
     /// Records the peer's advisory about its own removal.
     pub(crate) fn on_removal(&mut self) {
         self.said_removed = true;

@@ -41,7 +41,8 @@ pub(crate) struct RouteTracker {
     /// Whether a server that has run since the peer last responded has lost its connection to it.
     pub(crate) closed_at_survivor: bool,
     were_held: bool,
-    were_lost: bool,
+    /// Whether the connections were closed for long enough to show that the peer is down.
+    pub(super) were_lost: bool,
     /// Whether connections stayed open to a peer that showed no activity. The other servers close those
     /// themselves, when a write or their pings time out (measured: after 85 to 92 s with the default pings),
     /// which is no evidence of a crash.
@@ -91,7 +92,7 @@ impl State {
         // Measure from the loss of the connections, not from the start of the silence, which may be seconds
         // earlier if a response was lost. Require a longer loss if the leader heard from the peer during the
         // silence, because the silence then doesn't show when the peer failed.
-        let least = if silence.leader_heard_until().is_some() { SILENCE_MIN } else { DISCONNECTED_MIN };
+        let least = if silence.leader_heard_until.is_some() { SILENCE_MIN } else { DISCONNECTED_MIN };
         // Count the peer's silence only until this poll's request was sent. A request without a route is dropped
         // at once, and the peer may have reconnected while the poll waited for other servers' replies.
         let asked_for = silence.streak().map_or(Duration::ZERO, |streak| opened.since(streak.since));
@@ -197,11 +198,6 @@ impl RouteTracker {
     /// Whether the responding servers have had no connection to the peer in some epoch, however briefly.
     pub(super) fn have_closed(&self) -> bool {
         self.closed_epochs > 0 || self.were_lost
-    }
-
-    /// Whether the connections were closed for long enough to show that the peer is down.
-    pub(super) fn were_lost(&self) -> bool {
-        self.were_lost
     }
 
     /// Whether all responding servers have been disconnected from the peer for longer than a reconnect takes.

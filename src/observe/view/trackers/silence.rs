@@ -18,7 +18,8 @@ pub(crate) struct SilenceTracker {
     /// unnoticed.
     interrupted: bool,
     statsz_until: Option<Stamp>,
-    leader_heard_until: Option<Stamp>,
+    /// The last epoch in which a leader still heard from the peer although the peer did not respond to us.
+    pub(super) leader_heard_until: Option<Stamp>,
     stalled_since: Option<Stamp>,
     down_since: Option<Stamp>,
 }
@@ -28,12 +29,8 @@ impl SilenceTracker {
         self.streak
     }
 
-    /// Returns the last epoch in which a leader still heard from the peer although the peer did not respond
-    /// to us.
-    pub(super) fn leader_heard_until(&self) -> Option<Stamp> {
-        self.leader_heard_until
-    }
-
+    /// Returns the last time at which the silent peer was known to be alive, from its `STATSZ` reply or its
+    /// leader's contact.
     pub(crate) fn last_sign_of_life(&self) -> Option<Stamp> {
         self.statsz_until.max(self.leader_heard_until)
     }

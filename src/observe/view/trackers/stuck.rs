@@ -23,6 +23,7 @@ pub(crate) struct StuckTracker {
 }
 
 impl StuckTracker {
+    /// Whether the peer has left `JSZ` unanswered for too long while it was running and reachable.
     pub(crate) fn is_stuck(&self) -> bool {
         self.reachable_for >= STUCK_MIN || self.routed_for >= STUCK_BEHIND_IDLE_ROUTE_MIN
     }
