@@ -43,10 +43,6 @@ pub(super) fn removal_not_agreed(examined: &ExaminedPeer<'_>) -> Option<String> 
     sentence("it is no longer in the leader's list, but too few peers were online to commit its removal")
 }
 
-pub(super) fn invalid_id(_: &ExaminedPeer<'_>) -> Option<String> {
-    sentence("its peer ID is invalid (a valid ID has eight letters and digits)")
-}
-
 pub(super) fn follows_leader(examined: &ExaminedPeer<'_>) -> Option<String> {
     Some(format!("it is responding and following {}", examined.group.authority.as_ref()?.name))
 }
@@ -205,10 +201,6 @@ pub(super) fn routes_held(examined: &ExaminedPeer<'_>) -> Option<String> {
     })
 }
 
-pub(super) fn routes_went_stale(_: &ExaminedPeer<'_>) -> Option<String> {
-    sentence("its routes stayed open until they timed out, which rules out a process crash")
-}
-
 pub(super) fn no_heartbeats(examined: &ExaminedPeer<'_>) -> Option<String> {
     let nothing = &examined.peer.symptoms.receive_nothing;
     let least = human_duration(*nothing.values().min().filter(|_| examined.has(SendsNoHeartbeats))?);
@@ -241,14 +233,6 @@ pub(super) fn flagged_by_peers(examined: &ExaminedPeer<'_>) -> Option<String> {
     (offline > 0).then(|| format!("{offline} of {lists} other peers report it as offline"))
 }
 
-pub(super) fn coming_back(_: &ExaminedPeer<'_>) -> Option<String> {
-    sentence("it is responding again, but the leader has not heard from it yet")
-}
-
-pub(super) fn responds_without_leader_contact(_: &ExaminedPeer<'_>) -> Option<String> {
-    sentence("it responds to metawatch, but the leader has no contact with it")
-}
-
 pub(super) fn own_view_of_leader(examined: &ExaminedPeer<'_>) -> Option<String> {
     let says = if denies_following_leader(examined.group, examined.peer, examined.context) {
         "it reports that it is not following the leader"
@@ -278,14 +262,6 @@ pub(super) fn responds_directly(examined: &ExaminedPeer<'_>) -> Option<String> {
     })
 }
 
-pub(super) fn without_cluster(_: &ExaminedPeer<'_>) -> Option<String> {
-    sentence("it responds as a standalone server")
-}
-
-pub(super) fn no_route_to_it(_: &ExaminedPeer<'_>) -> Option<String> {
-    sentence("no responding server has a route to it")
-}
-
 pub(super) fn conflicting_responses(examined: &ExaminedPeer<'_>) -> Option<String> {
     Some(format!(
         "conflicting responses claim to come from the leader {}",
@@ -309,12 +285,4 @@ pub(super) fn new_names(examined: &ExaminedPeer<'_>) -> Option<String> {
 pub(super) fn own_server_isolated(examined: &ExaminedPeer<'_>) -> Option<String> {
     let own = examined.context.history.started_alone(examined.group)?.label();
     Some(format!("metawatch's server {own} has no routes and may itself be partitioned"))
-}
-
-pub(super) fn message_flood(_: &ExaminedPeer<'_>) -> Option<String> {
-    sentence("it is still sending hundreds of messages a second")
-}
-
-pub(super) fn restarts_too_often(_: &ExaminedPeer<'_>) -> Option<String> {
-    sentence("it has not yet stayed up for twice the interval between its last restarts")
 }
