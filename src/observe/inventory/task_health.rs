@@ -40,13 +40,8 @@ pub(crate) struct TaskHealth {
     inventories: BTreeMap<Name, Attempts>,
 }
 
-#[derive(Clone, Debug, Default)]
-enum Attempts {
-    #[default]
-    None,
-    Succeeded,
-    Failed(Failures),
-}
+/// How the latest attempts at a task went; `None` before the first.
+type Attempts = Option<Result<(), Failures>>;
 
 impl TaskHealth {
     /// Records an attempt to connect or to refresh the inventory, with the reason if it failed.
@@ -55,55 +50,38 @@ impl TaskHealth {
             RecurringTask::Connect => &mut self.connecting,
             RecurringTask::TakeInventory => self.inventories.entry(group.clone()).or_default(),
         };
-        *attempts = match (failure, std::mem::take(attempts)) {
-            (None, _) => Attempts::Succeeded,
-            (Some(reason), Attempts::Failed(earlier)) => {
-                let count = earlier.count.saturating_add(1);
-                Attempts::Failed(Failures { count, reason, latest: now, ..earlier })
+        *attempts = Some(match (failure, attempts.take()) {
+            (None, _) => Ok(()),
+            (Some(reason), Some(Err(earlier))) => {
+                Err(Failures { count: earlier.count.saturating_add(1), reason, latest: now, ..earlier })
             }
-            (Some(reason), Attempts::None | Attempts::Succeeded) => {
-                Attempts::Failed(Failures { since: now, count: 1, reason, latest: now, group: group.clone() })
+            (Some(reason), None | Some(Ok(()))) => {
+                Err(Failures { since: now, count: 1, reason, latest: now, group: group.clone() })
             }
-        };
+        });
     }
 
     /// Forgets the groups that are gone.
     pub(crate) fn retain(&mut self, exists: impl Fn(&Name) -> bool) {
         self.inventories.retain(|group, _| exists(group));
-        if self.connecting.failures().is_some_and(|failures| !exists(&failures.group)) {
-            self.connecting = Attempts::None;
-        }
+        self.connecting.take_if(|last| last.as_ref().is_err_and(|failures| !exists(&failures.group)));
     }
 
     /// Returns the task that keeps failing. Connection failures take precedence, because they make the
     /// inventory fail too.
     pub(crate) fn lasting(&self, group: &Name) -> Option<(RecurringTask, &Failures)> {
-        let (task, attempts) = match self.connecting {
-            Attempts::Failed(_) => (RecurringTask::Connect, &self.connecting),
-            Attempts::None | Attempts::Succeeded => {
-                (RecurringTask::TakeInventory, self.inventories.get(group)?)
-            }
+        let (task, failures) = match (&self.connecting, self.inventories.get(group)) {
+            (Some(Err(failures)), _) => (RecurringTask::Connect, failures),
+            (_, Some(Some(Err(failures)))) => (RecurringTask::TakeInventory, failures),
+            _ => return None,
         };
         let (count, time) = LASTING;
-        let lasts =
-            |it: &&Failures| it.group == *group && it.count >= count && it.latest.since(it.since) >= time;
-        Some((task, attempts.failures().filter(lasts)?))
+        let lasts = failures.count >= count && failures.latest.since(failures.since) >= time;
+        (lasts && failures.group == *group).then_some((task, failures))
     }
 
     /// Whether the last connection attempt and the group's last inventory refresh both succeeded.
     pub(crate) fn is_healthy(&self, group: &Name) -> bool {
-        matches!(
-            (&self.connecting, self.inventories.get(group)),
-            (Attempts::Succeeded, Some(Attempts::Succeeded))
-        )
-    }
-}
-
-impl Attempts {
-    fn failures(&self) -> Option<&Failures> {
-        match self {
-            Self::Failed(failures) => Some(failures),
-            Self::None | Self::Succeeded => None,
-        }
+        matches!((&self.connecting, self.inventories.get(group)), (Some(Ok(())), Some(Some(Ok(())))))
     }
 }
