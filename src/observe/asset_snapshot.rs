@@ -230,6 +230,10 @@ pub(super) struct ListedReplica {
 }
 
 impl AssetKey {
+    pub(crate) fn of_stream(account: &Arc<str>, stream: &Arc<str>) -> Self {
+        Self { account: account.clone(), stream: stream.clone(), consumer: None }
+    }
+
     /// Returns the key of a consumer's stream, or a stream's own key.
     pub(crate) fn stream(&self) -> Self {
         Self { consumer: None, ..self.clone() }

@@ -270,21 +270,20 @@ impl Placement {
     }
 
     pub(crate) fn stream_keys(&self) -> impl Iterator<Item = AssetKey> + '_ {
-        pairs(&self.streams).map(|(account, stream)| AssetKey { account, stream, consumer: None })
+        pairs(&self.streams).map(|(account, stream)| AssetKey::of_stream(account, stream))
     }
 
     /// Returns the streams, and then the consumers.
     pub(crate) fn keys(&self) -> impl Iterator<Item = AssetKey> + '_ {
         self.stream_keys().chain(self.consumers.iter().flat_map(|(account, names)| {
             pairs(names).map(|(stream, name)| AssetKey {
-                account: account.clone(),
-                stream,
-                consumer: Some(name),
+                consumer: Some(name.clone()),
+                ..AssetKey::of_stream(account, stream)
             })
         }))
     }
 }
 
-fn pairs(names: &AssetNames) -> impl Iterator<Item = (Arc<str>, Arc<str>)> + '_ {
-    names.iter().flat_map(|(owner, names)| names.iter().map(|name| (owner.clone(), name.clone())))
+fn pairs(names: &AssetNames) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
+    names.iter().flat_map(|(owner, names)| names.iter().map(move |name| (owner, name)))
 }

@@ -1,6 +1,7 @@
 //! Detects streams that have lost messages, such as an R1 memory stream that comes back empty after a restart
 //! but otherwise looks healthy.
 
+mod by_stream;
 mod consumers;
 mod continuity;
 mod orphans;

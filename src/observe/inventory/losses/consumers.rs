@@ -7,16 +7,17 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::by_stream::ByStream;
 use super::has_working_quorum;
 use crate::observe::asset_snapshot::{Asset, AssetKey, AssetSnapshot};
 use crate::observe::replication::JudgedAsset;
 
 /// The streams that have a consumer ahead of them, by account and stream.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct ConsumersAhead(BTreeMap<Arc<str>, BTreeMap<Arc<str>, StreamBehindConsumer>>);
+pub(crate) struct ConsumersAhead(ByStream<StreamBehindConsumer>);
 
 /// A stream that has a consumer ahead of it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StreamBehindConsumer {
     pub(crate) last_sequence: u64,
     /// The last delivered stream sequence of each consumer that is ahead.
@@ -39,26 +40,14 @@ impl ConsumersAhead {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (AssetKey, &StreamBehindConsumer)> {
-        self.0.iter().flat_map(|(account, streams)| {
-            streams.iter().map(|(stream, behind)| {
-                (AssetKey { account: account.clone(), stream: stream.clone(), consumer: None }, behind)
-            })
-        })
-    }
-
-    fn get(&self, key: &AssetKey) -> Option<&StreamBehindConsumer> {
-        self.0.get(&key.account)?.get(&key.stream)
-    }
-
-    fn set(&mut self, key: &AssetKey, behind: StreamBehindConsumer) {
-        self.0.entry(key.account.clone()).or_default().insert(key.stream.clone(), behind);
+        self.0.iter()
     }
 
     /// Keeps the previous inventory's confirmed record of the consumers that are ahead of a stream. Used when
     /// the stream cannot be evaluated now.
     pub(crate) fn keep(&mut self, key: &AssetKey, before: &Self) {
-        if let Some(behind) = before.get(key).filter(|it| it.is_confirmed) {
-            self.set(key, behind.clone());
+        if let Some(behind) = before.0.get(key).filter(|it| it.is_confirmed) {
+            self.0.insert(key, behind.clone());
         }
     }
 
@@ -85,15 +74,15 @@ impl ConsumersAhead {
         });
         let consumers: BTreeMap<_, _> = ahead.collect();
         let highest = *consumers.values().max()?;
-        let earlier = before.get(key);
+        let earlier = before.0.get(key);
         let is_confirmed = earlier.is_some() || stream.replicas.len() == 1;
-        self.set(key, StreamBehindConsumer { last_sequence, consumers, is_confirmed });
+        self.0.insert(key, StreamBehindConsumer { last_sequence, consumers, is_confirmed });
         (is_confirmed && !earlier.is_some_and(|it| it.is_confirmed)).then_some(highest)
     }
 
     /// Whether this stream has a suspected message loss that the next inventory refresh must confirm.
     pub(crate) fn is_unconfirmed(&self, key: &AssetKey) -> bool {
-        self.get(key).is_some_and(|it| !it.is_confirmed)
+        self.0.get(key).is_some_and(|it| !it.is_confirmed)
     }
 
     pub(crate) fn has_unconfirmed_loss(&self) -> bool {

@@ -38,8 +38,7 @@ pub(crate) struct OrphanedStreams {
 
 impl OrphanedStreams {
     pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = AssetKey> {
-        let streams = self.streams.iter().cloned();
-        streams.map(|(account, stream)| AssetKey { account, stream, consumer: None })
+        self.streams.iter().map(|(account, stream)| AssetKey::of_stream(account, stream))
     }
 }
 

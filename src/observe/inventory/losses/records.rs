@@ -4,17 +4,16 @@
 //! has reached it. A quorum with a lower sequence has therefore lost messages, unless the stream was created again.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::by_stream::ByStream;
 use super::has_working_quorum;
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::CLOCK_MARGIN;
 use crate::base::stamp::between;
 use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot};
-
 use crate::observe::replication::{JudgedAsset, ReplicaState, judge};
 
 /// How long after it was last seen a vanished stream's record is kept.
@@ -22,7 +21,6 @@ const VANISHED_KEPT: Duration = Duration::from_hours(168);
 /// A power cut can empty a stream of up to this age, because nats-server syncs its files every 2 minutes by default.
 const UNSYNCED_MAX: Duration = Duration::from_mins(5);
 
-type ByStream<T> = BTreeMap<Arc<str>, BTreeMap<Arc<str>, T>>;
 /// The peers of a stream, each with the ID of the process that listed its replica.
 type Hosts = Vec<(PeerId, Name)>;
 
@@ -139,57 +137,36 @@ impl StreamRecords {
         for stream in
             judge(snapshot, snapshot).filter(|it| it.key.consumer.is_none() && it.held_by_quorum.is_some())
         {
-            records.set(stream.key, StreamRecord::of(&stream, snapshot));
+            records.0.insert(stream.key, StreamRecord::of(&stream, snapshot));
         }
         records
     }
 
-    fn get(&self, key: &AssetKey) -> Option<&StreamRecord> {
-        self.0.get(&key.account)?.get(&key.stream)
-    }
-
-    fn set(&mut self, key: &AssetKey, record: StreamRecord) {
-        self.0.entry(key.account.clone()).or_default().insert(key.stream.clone(), record);
-    }
-
-    fn iter(&self) -> impl Iterator<Item = (AssetKey, &StreamRecord)> {
-        self.0.iter().flat_map(|(account, streams)| {
-            let key = |stream: &Arc<str>| AssetKey {
-                account: account.clone(),
-                stream: stream.clone(),
-                consumer: None,
-            };
-            streams.iter().map(move |(stream, record)| (key(stream), record))
-        })
-    }
-
     /// Returns the last sequence of a stream that has had a message.
     pub(crate) fn last(&self, key: &AssetKey) -> Option<u64> {
-        self.get(key).map(|record| record.sequence).filter(|sequence| *sequence > 0)
+        self.0.get(key).map(|record| record.sequence).filter(|sequence| *sequence > 0)
     }
 
     /// Returns the peers that held a stream's last sequence.
     pub(crate) fn hosts(&self, key: &AssetKey) -> impl Iterator<Item = PeerId> {
-        self.get(key).into_iter().flat_map(|record| &record.hosts).map(|(peer, _)| *peer)
+        self.0.get(key).into_iter().flat_map(|record| &record.hosts).map(|(peer, _)| *peer)
     }
 
     /// Returns those of a stream's [hosts](Self::hosts) that have restarted since.
     pub(crate) fn restarted_hosts(&self, key: &AssetKey, snapshot: &AssetSnapshot) -> Vec<PeerId> {
-        self.get(key).map(|record| record.restarted(snapshot).collect()).unwrap_or_default()
+        self.0.get(key).map(|record| record.restarted(snapshot).collect()).unwrap_or_default()
     }
 
     pub(crate) fn created_ns(&self, key: &AssetKey) -> Option<i64> {
-        self.get(key).map(|record| record.created_ns).filter(|ns| *ns > 0)
+        self.0.get(key).map(|record| record.created_ns).filter(|ns| *ns > 0)
     }
 
     /// Updates the known streams from a listing between two refreshes, and returns whether any has advanced. Only the
     /// same processes count, because a refresh must first compare what a server has after a restart.
     pub(crate) fn advance(&mut self, listed: &Self) -> bool {
         let mut has_advanced = false;
-        for (key, new) in listed.iter() {
-            let Some(known) = self.0.get_mut(&key.account).and_then(|it| it.get_mut(&key.stream)) else {
-                continue;
-            };
+        for (key, new) in listed.0.iter() {
+            let Some(known) = self.0.get_mut(&key) else { continue };
             if !known.has_fallen
                 && new.seen_ns > known.seen_ns
                 && new.hosts.iter().all(|host| known.hosts.contains(host))
@@ -205,21 +182,21 @@ impl StreamRecords {
 
     /// Takes another watcher's record of each stream that it has seen more recently, unless ours would show a loss.
     pub(crate) fn add_newer(&mut self, other: &Self) {
-        for (key, theirs) in other.iter() {
+        for (key, theirs) in other.0.iter() {
             let is_newer = |ours: &StreamRecord| {
                 let is_replaced = ours.is_replaced_at(theirs.created_ns, Duration::ZERO);
                 theirs.seen_ns > ours.seen_ns && (theirs.sequence >= ours.sequence || is_replaced)
             };
-            if self.get(&key).is_none_or(|ours| ours.sequence == 0 || is_newer(ours)) {
-                self.set(&key, theirs.clone());
+            if self.0.get(&key).is_none_or(|ours| ours.sequence == 0 || is_newer(ours)) {
+                self.0.insert(&key, theirs.clone());
             }
         }
     }
 
     /// Carries over the record of a stream that this refresh cannot evaluate.
     pub(crate) fn keep(&mut self, key: &AssetKey, before: &Self) {
-        if let Some(record) = before.get(key) {
-            self.set(key, StreamRecord { has_fallen: false, ..record.clone() });
+        if let Some(record) = before.0.get(key) {
+            self.0.insert(key, StreamRecord { has_fallen: false, ..record.clone() });
         }
     }
 
@@ -230,7 +207,7 @@ impl StreamRecords {
         now_ns: i64,
         has_vanished: impl Fn(&AssetKey) -> bool,
     ) {
-        for (key, record) in before.iter() {
+        for (key, record) in before.0.iter() {
             if record.sequence > 0 && between(record.seen_ns, now_ns) < VANISHED_KEPT && has_vanished(&key) {
                 self.keep(&key, before);
             }
@@ -248,13 +225,13 @@ impl StreamRecords {
     ) -> Option<(u64, u64)> {
         let now = StreamRecord::of(stream, snapshot);
         // Skip mirrors, which fetch lost messages from their origin again.
-        let Some(known) = before.get(stream.key).filter(|_| !stream.is_mirror) else {
-            self.set(stream.key, now);
+        let Some(known) = before.0.get(stream.key).filter(|_| !stream.is_mirror) else {
+            self.0.insert(stream.key, now);
             return None;
         };
         let Some(lower) = known.fallen_to(stream, &hosting) else {
             if now.sequence >= known.sequence {
-                self.set(stream.key, now);
+                self.0.insert(stream.key, now);
             } else {
                 self.keep(stream.key, before);
             }
@@ -264,7 +241,7 @@ impl StreamRecords {
         let margin = if known.restarted(snapshot).next().is_some() { Duration::ZERO } else { CLOCK_MARGIN };
         let is_unsafe = hosting() == Hosting::RestartedUnsafely;
         if !is_unsafe && known.is_replaced_at(stream.created_ns, margin) {
-            self.set(stream.key, now);
+            self.0.insert(stream.key, now);
             return None;
         }
         let is_confirmed = if !stream.in_memory && stream.sequence == 0 && !is_unsafe {
@@ -278,7 +255,7 @@ impl StreamRecords {
         };
         let has_fallen = has_working_quorum(stream);
         let is_lost = has_fallen && is_confirmed;
-        self.set(stream.key, if is_lost { now } else { StreamRecord { has_fallen, ..known.clone() } });
+        self.0.insert(stream.key, if is_lost { now } else { StreamRecord { has_fallen, ..known.clone() } });
         is_lost.then_some((known.sequence, lower))
     }
 
@@ -290,7 +267,7 @@ impl StreamRecords {
         snapshot: &AssetSnapshot,
         (before, after): (u64, u64),
     ) -> Vec<EmptiedReplica> {
-        let known = self.get(stream.key).cloned().unwrap_or_default();
+        let known = self.0.get(stream.key).cloned().unwrap_or_default();
         if after > before / 2 || (after > 0 && stream.oldest_ns.is_some_and(|ns| ns <= known.seen_ns)) {
             return Vec::new();
         }
@@ -305,7 +282,7 @@ impl StreamRecords {
 
     /// Returns the last sequence that was seen under the stream's name before its creation time.
     pub(crate) fn before_recreation(&self, stream: &JudgedAsset<'_>) -> Option<u64> {
-        self.get(stream.key).filter(|it| it.is_replaced_at(stream.created_ns, Duration::ZERO))?;
+        self.0.get(stream.key).filter(|it| it.is_replaced_at(stream.created_ns, Duration::ZERO))?;
         self.last(stream.key)
     }
 
@@ -316,45 +293,33 @@ impl StreamRecords {
 
     /// Whether the next refresh must confirm the loss of any stream's messages.
     pub(crate) fn has_unconfirmed_loss(&self) -> bool {
-        self.0.values().flat_map(BTreeMap::values).any(|record| record.has_fallen)
+        self.0.iter().any(|(_, record)| record.has_fallen)
     }
 }
 
 impl From<StreamRecords> for StoredRecords {
     fn from(records: StreamRecords) -> Self {
-        let (mut sequences, mut origins) = (ByStream::new(), BTreeMap::<Hosts, ByStream<i64>>::new());
-        for (account, streams) in records.0 {
-            for (stream, StreamRecord { sequence, seen_ns, has_fallen, created_ns, hosts }) in streams {
-                let observed = (sequence, seen_ns / 1_000_000, has_fallen);
-                sequences.entry(account.clone()).or_default().insert(stream.clone(), observed);
-                origins
-                    .entry(hosts)
-                    .or_default()
-                    .entry(account.clone())
-                    .or_default()
-                    .insert(stream, created_ns);
-            }
+        let (mut sequences, mut origins) = (ByStream::default(), BTreeMap::<&Hosts, ByStream<i64>>::new());
+        for (key, record) in records.0.iter() {
+            sequences.insert(&key, (record.sequence, record.seen_ns / 1_000_000, record.has_fallen));
+            origins.entry(&record.hosts).or_default().insert(&key, record.created_ns);
         }
-        Self { sequences, origins: origins.into_iter().collect() }
+        let origins = origins.into_iter().map(|(hosts, streams)| (hosts.clone(), streams));
+        Self { sequences, origins: origins.collect() }
     }
 }
 
 impl From<StoredRecords> for StreamRecords {
     fn from(StoredRecords { sequences, origins }: StoredRecords) -> Self {
-        let record = |(stream, (sequence, seen_ms, has_fallen)): (Arc<str>, (u64, i64, bool))| {
+        let mut records = ByStream::default();
+        for (key, &(sequence, seen_ms, has_fallen)) in sequences.iter() {
             let seen_ns = seen_ms.saturating_mul(1_000_000);
-            (stream, StreamRecord { sequence, seen_ns, has_fallen, ..StreamRecord::default() })
-        };
-        let mut records: ByStream<StreamRecord> = sequences
-            .into_iter()
-            .map(|(account, streams)| (account, streams.into_iter().map(record).collect()))
-            .collect();
-        for (hosts, accounts) in origins {
-            for (account, streams) in accounts {
-                for (stream, created_ns) in streams {
-                    if let Some(record) = records.get_mut(&account).and_then(|it| it.get_mut(&stream)) {
-                        (record.created_ns, record.hosts) = (created_ns, hosts.clone());
-                    }
+            records.insert(&key, StreamRecord { sequence, seen_ns, has_fallen, ..StreamRecord::default() });
+        }
+        for (hosts, streams) in origins {
+            for (key, created_ns) in streams.iter() {
+                if let Some(record) = records.get_mut(&key) {
+                    (record.created_ns, record.hosts) = (*created_ns, hosts.clone());
                 }
             }
         }
