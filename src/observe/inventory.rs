@@ -133,11 +133,15 @@ impl Inventory {
         loss.has_orphans() && loss.found_ns != self.taken_ns
     }
 
+    /// Returns the supposed orphans, unless they have expired. Nothing else would clear R1 streams that were mistaken
+    /// for orphans.
+    fn recent_orphans(&self, now_ns: i64) -> Option<&OrphanedStreams> {
+        self.orphans.as_deref().filter(|it| between(it.seen_ns, now_ns) < LOSS_SHOWN)
+    }
+
     /// Returns the streams that the servers may be about to delete, because the meta log has gone backwards.
     pub(crate) fn proven_orphans(&self, now_ns: i64) -> Option<&OrphanedStreams> {
-        self.orphans
-            .as_deref()
-            .filter(|it| it.proven_ns.is_some() && between(it.seen_ns, now_ns) < LOSS_SHOWN)
+        self.recent_orphans(now_ns).filter(|it| it.proven_ns.is_some())
     }
 
     /// Returns the position of the meta log, unless it is so short that a new group without streams could reach it.

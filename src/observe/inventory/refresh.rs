@@ -15,8 +15,8 @@ use data_loss::GoneStream;
 
 use super::losses::{EmptiedReplica, OrphanSearch, OrphanedStreams, SurvivorSearch};
 use super::{
-    BROKEN_AFTER, CLOCK_MARGIN, CatchUpBacklog, ConsumersAhead, Inventory, LOSS_SHOWN, MessageLoss,
-    Placement, ReplicaHost, StreamRecords, StreamSet,
+    BROKEN_AFTER, CLOCK_MARGIN, CatchUpBacklog, ConsumersAhead, Inventory, MessageLoss, Placement,
+    ReplicaHost, StreamRecords, StreamSet,
 };
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, between};
@@ -146,6 +146,11 @@ impl InventoryRefresh {
         self.before.hosts.get(&peer).is_some_and(|host| host.run.as_ref() == Some(run))
     }
 
+    /// Like [`Self::has_stayed`], for the server's process in a snapshot; `None` if the server is not in it.
+    fn stayed_until(&self, snapshot: &AssetSnapshot, peer: &PeerId) -> Option<bool> {
+        Some(self.has_stayed(*peer, &snapshot.servers.get(peer)?.run))
+    }
+
     /// Whether a quorum of the meta group has been online since the last inventory, so that its log has survived.
     fn has_kept_quorum(&self, snapshot: &AssetSnapshot) -> bool {
         let stayed =
@@ -198,7 +203,8 @@ struct InventoryBuilder<'a> {
     survivors: SurvivorSearch,
     orphans: OrphanSearch,
     loss: MessageLoss,
-    in_doubt: BTreeSet<PeerId>,
+    /// The fields of the new inventory that are filled in asset by asset.
+    next: Inventory,
     /// Whether a server has denied a stream that had messages. It may only have yet to replay the meta log.
     has_unassigned: bool,
     /// The servers that hold an R1 file stream, each with the time of the oldest message in those streams.
@@ -206,8 +212,6 @@ struct InventoryBuilder<'a> {
     emptied: Vec<EmptiedReplica>,
     /// Whether the meta log has gone backwards since the last inventory; `None` if a position is unknown.
     has_lost_log: Option<bool>,
-    youngest_empty: Option<Duration>,
-    voters_unchecked: bool,
 }
 
 impl<'a> InventoryBuilder<'a> {
@@ -218,8 +222,7 @@ impl<'a> InventoryBuilder<'a> {
             |it: &Placement| it.condition.has_gap() && refresh.before.unhealthy_for(it) >= Some(BROKEN_AFTER);
         // The restart of an unrelated server explains no fault, unless the meta group was without a quorum.
         let has_kept_quorum = refresh.has_kept_quorum(snapshot);
-        let has_stayed =
-            |peer: &PeerId| snapshot.servers.get(peer).is_some_and(|it| refresh.has_stayed(*peer, &it.run));
+        let has_stayed = |peer: &PeerId| refresh.stayed_until(snapshot, peer) == Some(true);
         let is_undisturbed =
             |it: &Placement| is_calm || (has_kept_quorum && it.members.iter().all(has_stayed));
         let lasting = refresh.before.placements.iter().filter(|it| is_undisturbed(it) || has_lasting_gap(it));
@@ -234,9 +237,8 @@ impl<'a> InventoryBuilder<'a> {
                 || it.condition.flaws.values().any(needs_restart)
         };
         let failed = refresh.before.placements.iter().filter(has_failed);
-        let Inventory { orphans, continuity, taken_ns, .. } = &refresh.before;
-        // Nothing else would clear R1 streams that were mistaken for orphans.
-        let orphans = orphans.as_deref().filter(|it| between(it.seen_ns, now_ns) < LOSS_SHOWN);
+        let Inventory { continuity, taken_ns, .. } = &refresh.before;
+        let orphans = refresh.before.recent_orphans(now_ns);
         let has_lost_log = refresh.has_lost_log(snapshot);
         let lost_log_ns =
             refresh.before.meta_log.as_ref().filter(|_| has_lost_log == Some(true)).map(|it| it.seen_ns);
@@ -261,13 +263,11 @@ impl<'a> InventoryBuilder<'a> {
             survivors: continuity.survivors,
             orphans: OrphanSearch::new(orphans.cloned(), continuity.seen_ns.max(*taken_ns), lost_log_ns),
             loss: MessageLoss { found_ns: now_ns, ..MessageLoss::default() },
-            in_doubt: BTreeSet::new(),
+            next: Inventory::default(),
             has_unassigned: false,
             sole_hosts: BTreeMap::new(),
             emptied: Vec::new(),
             has_lost_log,
-            youngest_empty: None,
-            voters_unchecked: false,
         }
     }
 
@@ -303,8 +303,7 @@ impl<'a> InventoryBuilder<'a> {
             .iter()
             .filter(|(peer, state)| state.cannot_write() && asset.replicas.contains_key(peer));
         for (peer, state) in failed {
-            let has_restarted =
-                self.snapshot.servers.get(peer).is_some_and(|it| !self.refresh.has_stayed(*peer, &it.run));
+            let has_restarted = self.refresh.stayed_until(self.snapshot, peer) == Some(false);
             // The only peer fails every health check, so none would clear a node that it stopped on purpose.
             let was_discarded =
                 *state == ReplicaState::Stopped && self.snapshot.runs_without_raft(*peer, asset.key);
@@ -328,8 +327,7 @@ impl<'a> InventoryBuilder<'a> {
         let reused_until = earlier.reused_until.filter(|it| *it >= asset.first_sequence && is_same_stream);
         let with_gaps = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Gap);
         for (peer, _) in with_gaps.filter(|(peer, _)| asset.replicas.contains_key(peer)) {
-            let has_stayed =
-                self.snapshot.servers.get(peer).map(|it| self.refresh.has_stayed(*peer, &it.run));
+            let has_stayed = self.refresh.stayed_until(self.snapshot, peer);
             let is_kept = match reused_until {
                 // Nothing would prove this gap again, so a failed listing must not end it.
                 Some(_) => has_stayed != Some(false),
@@ -356,7 +354,7 @@ impl<'a> InventoryBuilder<'a> {
         if [Some(Change::Created), Some(Change::Restoring)].contains(&asset.change) {
             return self.records.keep(asset.key, &self.refresh.before.records);
         }
-        self.voters_unchecked |= asset.uncounted != RaftzSupport::Optional;
+        self.next.voters_unchecked |= asset.uncounted != RaftzSupport::Optional;
         if asset.key.consumer.is_some() {
             return;
         }
@@ -379,11 +377,10 @@ impl<'a> InventoryBuilder<'a> {
                 == Some(&UnlistedStreamHealth::Assigned(None))
         });
         self.orphans.add_listed(asset, &self.refresh.before.records, is_assigned, |peer| {
-            !self.has_kept_quorum
-                && self.snapshot.servers.get(&peer).is_some_and(|it| !self.refresh.has_stayed(peer, &it.run))
+            !self.has_kept_quorum && self.refresh.stayed_until(self.snapshot, &peer) == Some(false)
         });
         let age = (asset.sequence == 0).then(|| between(asset.created_ns, asset.listed_ns));
-        self.youngest_empty = self.youngest_empty.into_iter().chain(age).min();
+        self.next.youngest_empty = self.next.youngest_empty.into_iter().chain(age).min();
     }
 
     /// Returns the record of a server that has listed its assets.
@@ -440,26 +437,18 @@ impl<'a> InventoryBuilder<'a> {
             // A leader that has just been elected doesn't know yet how much is committed.
             log.committed = log.committed.max(old.committed);
         }
-        let placements = self.placements.into_iter();
-        let recent = before.losses.iter().filter(|loss| between(loss.found_ns, taken_ns) < LOSS_SHOWN);
-        let recent = recent.map(|loss| self.orphans.revise(loss.clone()));
+        let placement =
+            |((members, condition, since_ns), it)| Placement { members, condition, since_ns, ..it };
+        let recent = before.recent_losses(taken_ns).map(|loss| self.orphans.revise(loss.clone()));
         Inventory {
             taken_ns,
             hosts,
-            placements: placements
-                .map(|((members, condition, since_ns), assets)| Placement {
-                    members,
-                    condition,
-                    since_ns,
-                    ..assets
-                })
-                .collect(),
+            placements: self.placements.into_iter().map(placement).collect(),
             accounts: Arc::new(self.accounts),
             interest_ended_ns: (before.interest_streams.as_ref())
                 .and_then(|earlier| (!earlier.is_subset(&self.interest_streams)).then_some(taken_ns))
                 .or(before.interest_ended_ns),
             interest_streams: Some(Arc::new(self.interest_streams)),
-            voters_unchecked: self.voters_unchecked,
             health_unchecked: self.snapshot.faults.unchecked().collect(),
             skipped: self.snapshot.skipped.clone(),
             peer_names: self.snapshot.peer_names.clone(),
@@ -476,8 +465,7 @@ impl<'a> InventoryBuilder<'a> {
             meta_log,
             records: Arc::new(self.records),
             losses: recent.chain((self.loss.streams > 0).then_some(self.loss)).collect(),
-            in_doubt: self.in_doubt,
-            youngest_empty: self.youngest_empty,
+            ..self.next
         }
     }
 }

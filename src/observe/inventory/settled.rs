@@ -35,7 +35,7 @@ impl Inventory {
             is_running && is_listable && self.measured(peer).is_none()
         };
         let pages = |loss: &MessageLoss| loss.has_orphans() || loss.is_critical();
-        if self.orphans.as_ref().is_some_and(|it| between(it.seen_ns, now_ns) < LOSS_SHOWN) {
+        if self.recent_orphans(now_ns).is_some() {
             Some(Doubt::Orphans)
         } else if self.total_loss.is_some() || self.recent_losses(now_ns).any(pages) {
             Some(Doubt::Loss)

@@ -32,7 +32,7 @@ pub(crate) struct ProcessContinuity {
     pub(crate) survivors: SurvivorSearch,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct ServerProcess {
     id: Name,
     /// How many streams the server listed in the last inventory. `given_up` is the largest drop in its stream
@@ -48,13 +48,7 @@ impl ProcessContinuity {
     /// Starts tracking the servers of a snapshot.
     pub(crate) fn of(snapshot: &AssetSnapshot, stored: StoreUsage) -> Self {
         let processes = snapshot.servers.iter().map(|(peer, server)| {
-            let process = ServerProcess {
-                id: server.run.clone(),
-                streams: server.totals.0,
-                given_up: 0,
-                was_away: false,
-            };
-            (*peer, process)
+            (*peer, ServerProcess { id: server.run.clone(), streams: server.totals.0, ..Default::default() })
         });
         Self {
             processes: processes.collect(),

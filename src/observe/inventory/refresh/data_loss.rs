@@ -27,7 +27,7 @@ impl InventoryRefresh {
         else {
             return Hosting::Other;
         };
-        let has_stayed = |peer| snapshot.servers.get(peer).is_some_and(|it| self.has_stayed(*peer, &it.run));
+        let has_stayed = |peer| self.stayed_until(snapshot, peer) == Some(true);
         let may_empty_streams = |peer| {
             let has_just_returned =
                 self.before.hosts.get(peer).is_some_and(|host| host.returned_ns.is_some());
@@ -176,7 +176,7 @@ impl InventoryBuilder<'_> {
             self.gone.push(GoneStream { key, members, may_have_survived: stream.in_memory });
         }
         if self.records.are_ahead_of(stream) || self.ahead.is_unconfirmed(stream.key) {
-            self.in_doubt.extend(stream.replicas.keys());
+            self.next.in_doubt.extend(stream.replicas.keys());
         }
     }
 

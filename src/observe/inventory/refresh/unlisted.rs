@@ -25,14 +25,11 @@ impl InventoryRefresh {
             let Placement { members, condition, .. } = placement;
             let is_replicated = members.len() > 1 || condition.unassigned > 0;
             if self.is_stranded(placement) {
-                let targets = snapshot.servers.keys().filter_map(|peer| self.target(*peer));
-                asked.extend(targets.map(|target| (target.clone(), key.clone(), is_replicated)));
+                asked
+                    .extend(self.responding(snapshot).into_iter().map(|it| (it, key.clone(), is_replicated)));
             }
-            let Some((target, server)) =
-                members.iter().find_map(|it| self.target(*it).zip(snapshot.servers.get(it)))
-            else {
-                continue;
-            };
+            let responding = members.iter().find_map(|it| self.target(*it).zip(snapshot.servers.get(it)));
+            let Some((target, server)) = responding else { continue };
             let is_wanted = !server.lacks_account_of(&key)
                 || (target.health_request(&key, is_replicated).is_some()
                     && *per_account.entry(key.account.clone()).and_modify(|count| *count += 1).or_insert(1)
@@ -88,11 +85,7 @@ impl InventoryRefresh {
         &'a self,
         snapshot: &'a AssetSnapshot,
     ) -> impl Iterator<Item = (AssetKey, &'a Placement)> {
-        let keys = self
-            .before
-            .placements
-            .iter()
-            .flat_map(|placement| placement.keys().map(move |key| (key, placement)));
+        let keys = self.before.placements.iter().flat_map(|it| it.keys().map(move |key| (key, it)));
         keys.filter(|(key, it)| !snapshot.assets.contains_key(key) && !self.would_list(key, it, snapshot))
     }
 }
@@ -119,11 +112,8 @@ impl InventoryBuilder<'_> {
         match self.health_of(key, members) {
             Some(UnlistedStreamHealth::Unassigned) => {
                 if self.is_after_full_restart && before.continuity.has_watched(members) {
-                    self.gone.push(GoneStream {
-                        key: key.clone(),
-                        members: members.clone(),
-                        may_have_survived: false,
-                    });
+                    let (key, members) = (key.clone(), members.clone());
+                    self.gone.push(GoneStream { key, members, may_have_survived: false });
                 }
                 self.has_unassigned |= before.records.last(key).is_some();
                 return false;
@@ -239,7 +229,7 @@ impl InventoryBuilder<'_> {
             let works =
                 |state: ReplicaState| if asset.replicas.len() > 1 { state.votes() } else { is_active };
             asset.key.consumer.is_none()
-                && self.snapshot.servers.get(peer).is_some_and(|it| self.refresh.has_stayed(*peer, &it.run))
+                && self.refresh.stayed_until(self.snapshot, peer) == Some(true)
                 && asset.replicas.get(peer).is_some_and(|own| !works(own.state))
         })
     }
