@@ -128,9 +128,9 @@ pub(crate) fn replicas_of(reports: &AssetReports, identity: &Identity) -> Replic
         return ReplicaProgress::Unknown;
     };
     match report.catch_up.get(&peer) {
-        Some(catch_up) if catch_up.is_only_a_loss() => ReplicaProgress::Lost,
+        Some(catch_up) if catch_up.is_only_a_loss() => ReplicaProgress::Done,
         Some(_) => ReplicaProgress::Pending,
-        None if report.online.contains(&peer) => ReplicaProgress::InSync,
+        None if report.online.contains(&peer) => ReplicaProgress::Done,
         None => ReplicaProgress::Unknown,
     }
 }

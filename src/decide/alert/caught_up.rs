@@ -23,9 +23,8 @@ pub(crate) enum ReplicaProgress {
     Unknown,
     /// Replicas are behind or missing, or the peer has not listed its streams since it returned.
     Pending,
-    InSync,
-    /// Nothing is left to catch up, but messages are lost. META_109 names the streams.
-    Lost,
+    /// Nothing is left to catch up. If messages are lost, META_109 names the streams.
+    Done,
 }
 
 impl Alert {
@@ -69,7 +68,7 @@ impl AlertTable {
             let has_quorum =
                 view.group(&identity.group).is_some_and(|group| group.led && !group.quorum_gone());
             alert.awaits_replicas = match (verdict, replicas(identity)) {
-                (Verdict::Clear, ReplicaProgress::InSync | ReplicaProgress::Lost) if has_quorum => {
+                (Verdict::Clear, ReplicaProgress::Done) if has_quorum => {
                     // `last_event_at` is left unchanged, because the flap window counts from the recovery.
                     alert.sequence = alert.sequence.saturating_add(1);
                     transitions.push(Transition { alert: alert.clone(), reason: Reason::Recovered, finding });

@@ -30,29 +30,26 @@ enum EventTrigger {
 const RUNS_AGAIN: (Option<Grounds>, Option<CauseKind>) = (None, Some(CauseKind::Restarted));
 
 impl Alert {
-    pub(super) fn open(
+    /// Creates an alert that has had no event yet.
+    pub(super) fn new(
         identity: Identity,
-        finding: &Finding,
+        incident: String,
         since: Stamp,
-        now: Stamp,
-        rules: &AlertRules,
         about: SubjectInfo,
+        now: Stamp,
     ) -> Self {
-        // A peer can stay silent after its alert has resolved, for example behind a missing route. A later
-        // incident then has the same start time, and subscribers would drop its events if it had the same ID.
-        let may_have_had_incident = identity.peer.is_some() && now.since(since) > rules.flap_window;
         Self {
-            incident: incident_id(&identity, if may_have_had_incident { now } else { since }),
             identity,
+            incident,
             sequence: 0,
-            // This is a placeholder. `apply_result` sets the real state right after the alert is created.
+            // The caller sets the real state right away, with `apply_result` or from the saved alert.
             state: State::Resolved,
             since,
             fired: false,
             grounds: None,
             worst: Severity::Warning,
             flaps: 0,
-            verdict: finding.verdict,
+            verdict: Verdict::Unknown,
             subject_name: about.name,
             domain: about.domain,
             size: about.size,

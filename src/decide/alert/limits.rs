@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::life::incident_id;
 use super::{ALERTS_MAX, Alert, AlertRules, AlertTable, EpochCoverage, Identity, SubjectInfo, Transition};
 use crate::base::name::Name;
 use crate::base::rules::UNSHOWN_MAX;
@@ -83,15 +84,6 @@ impl GroupShares {
     fn count(&mut self, group: &Name, now: Stamp) -> &mut GroupShare {
         let new = GroupShare { first: now, last: now, served: None, displaced: None, alerts: 0, minor: 0 };
         self.0.entry(group.clone()).or_insert(new)
-    }
-
-    /// Counts a new alert for this group, and returns the incident's start time. That is `since`, or the time
-    /// of the group's last eviction if that is later: subscribers saw the evicted incident resolve, so it
-    /// must return with a new ID.
-    pub(super) fn opened(&mut self, group: &Name, since: Stamp, now: Stamp) -> Stamp {
-        let share = self.count(group, now);
-        share.alerts += 1;
-        share.displaced.map_or(since, |displaced| displaced.max(since))
     }
 
     /// Records that an event about this group is being published, so that groups that have waited longer go
@@ -178,9 +170,17 @@ impl AlertTable {
             let mut displaced = self.alerts.remove(&displaced)?;
             resolution = displaced.is_open().then(|| displaced.close(Reason::Displaced, now));
         }
-        let since = self.groups.opened(&identity.group, finding.problem.since.unwrap_or(now), now);
-        self.groups.count(&identity.group, now).minor += usize::from(!is_critical(finding));
-        let alert = Alert::open(identity.clone(), finding, since, now, rules, about(identity));
+        let share = self.groups.count(&identity.group, now);
+        share.alerts += 1;
+        share.minor += usize::from(!is_critical(finding));
+        // Subscribers saw an evicted incident resolve, so it must return with a later start, and thus a new ID.
+        let since = finding.problem.since.unwrap_or(now);
+        let since = share.displaced.map_or(since, |displaced| displaced.max(since));
+        // A peer can stay silent after its alert has resolved, for example behind a missing route. A later
+        // incident then has the same start time, and subscribers would drop its events if it had the same ID.
+        let may_have_had_incident = identity.peer.is_some() && now.since(since) > rules.flap_window;
+        let incident = incident_id(identity, if may_have_had_incident { now } else { since });
+        let alert = Alert::new(identity.clone(), incident, since, about(identity), now);
         self.alerts.insert(identity.clone(), alert);
         resolution
     }

@@ -5,16 +5,16 @@ use serde::{Deserialize, Serialize};
 
 use super::attribution::AnnouncedAttribution;
 use super::quorum::QuorumRelation;
-use super::{ALERTS_MAX, Alert, AlertTable, Identity, UPDATES_MAX};
+use super::{ALERTS_MAX, Alert, AlertTable, Identity, SubjectInfo, UPDATES_MAX};
 use crate::base::code;
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
+use crate::decide::check;
 use crate::decide::check::attribution::Attribution;
-use crate::decide::check::{self, Verdict};
 use crate::decide::diagnosis::DIAGNOSES_MAX;
 use crate::message::{CauseKind, Diagnosis, Grounds, Severity, State};
 use crate::observe::inventory::{Inventories, MessageLoss};
-use crate::observe::view::Stores;
+use crate::observe::view::{Stores, is_possible_size};
 
 /// An alert keeps at most this many IDs of duplicate incidents, which other watchers opened for the same
 /// fault.
@@ -181,41 +181,30 @@ impl SavedAlert {
             None => None,
         };
         let at = |wall_ns: i64| Stamp::at_wall(wall_ns.min(now.wall_ns()), now);
+        let identity = Identity { check: check.code, group: self.group, peer };
+        let domain = self.domain.unwrap_or_else(|| domain_of(&identity.group));
+        let about = SubjectInfo { name: self.name, domain, size: self.size.filter(is_possible_size) };
+        let worst =
+            if self.fired { self.severity.unwrap_or(implied_severity(check)) } else { Severity::Warning };
         let alert = Alert {
-            domain: self.domain.unwrap_or_else(|| domain_of(&self.group)),
-            identity: Identity { check: check.code, group: self.group, peer },
-            incident: self.incident,
             sequence: self.seq,
             state: self.state,
-            since: at(self.since_ns),
             fired: self.fired,
             grounds: self.basis,
-            worst: if self.fired {
-                self.severity.unwrap_or(implied_severity(check))
-            } else {
-                Severity::Warning
-            },
+            worst,
             flaps: self.flaps,
-            verdict: Verdict::Unknown,
-            subject_name: self.name,
-            size: self.size.filter(crate::observe::view::is_possible_size),
             merged: self.merged,
             diagnosis: self.diagnosis,
             followed_up: self.asked.into_iter().collect(),
-            clear_epochs: 0,
             healthy_since: self.healthy_since_ns.filter(|wall_ns| *wall_ns >= self.since_ns).map(at),
             has_paged_before: self.has_paged_before,
             resolution_published: self.end_is_told && self.seq > 1,
-            shown: now,
             last_event_at: at(self.told_ns),
             announced_causes: self.told_of,
-            last_change: None,
             paged_outage: self.paged_outage,
-            last_outage: None,
-            outgrown_at: None,
             attribution: AnnouncedAttribution::new(self.attribution.filter(Attribution::is_within_bounds)),
-            quorum_relation: QuorumRelation::Unpaged,
             awaits_replicas: self.awaits_replicas && self.state == State::Resolved,
+            ..Alert::new(identity, self.incident, at(self.since_ns), about, now)
         };
         let quorum_relation = self
             .quorum_incident
