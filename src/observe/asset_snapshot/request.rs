@@ -133,13 +133,9 @@ impl TargetServer {
     /// Returns the `JSZ` payload that requests the message counts of one account's streams, or of all streams
     /// if `account` is `None`.
     pub(crate) fn sample_request(&self, account: Option<&str>, detail: ListDetail) -> String {
+        let Some(account) = account else { return self.list_request(detail) };
         let consumer = detail >= ListDetail::Consumers;
-        match account {
-            Some(account) => {
-                self.addressed(json!({"account": account, "streams": true, "consumer": consumer}))
-            }
-            None => self.list_request(detail),
-        }
+        self.addressed(json!({"account": account, "streams": true, "consumer": consumer}))
     }
 
     /// Returns the payload for `PING.RAFTZ`.

@@ -76,37 +76,32 @@ pub(crate) fn decode_advisory(subject: &str, payload: &[u8]) -> Option<Result<Ad
     if subject == ELECTIONS {
         return Some(decode_election(payload));
     }
-    let kind = subject.strip_prefix(SUBJECTS.trim_end_matches('*'))?;
-    if !matches!(kind, "OUT_OF_STORAGE" | "REMOVED" | "META_RESCUE") {
-        return None;
-    }
-    let read = || {
-        let Object(json) = match strict::<Object<AdvisoryJson<'_>>>(payload)? {
-            Ok(json) => json,
-            Err(error) => return Err(malformed(&error.to_string(), lenient::Text::of(payload).sender())),
-        };
-        if json.server.is_empty() {
-            return Err(malformed("the advisory names no server", None));
-        }
-        let stream = Name::new(&json.stream);
-        Ok(Advisory {
-            name: Name::new(&json.server),
-            peer: PeerId::of_server(&json.server),
-            id: Name::new(&json.server_id),
-            domain: Name::new(&json.domain),
-            kind: match kind {
-                "OUT_OF_STORAGE" => AdvisoryKind::OutOfStorage { stream },
-                "REMOVED" => AdvisoryKind::Removed,
-                _ => AdvisoryKind::MetaRescue,
-            },
-        })
+    let kind = match subject.strip_prefix(SUBJECTS.trim_end_matches('*'))? {
+        "OUT_OF_STORAGE" => |stream| AdvisoryKind::OutOfStorage { stream },
+        "REMOVED" => |_| AdvisoryKind::Removed,
+        "META_RESCUE" => |_| AdvisoryKind::MetaRescue,
+        _ => return None,
     };
-    Some(read())
+    Some(decode_about_server(payload, kind))
+}
+
+/// `kind` receives the stream that the advisory names.
+fn decode_about_server(payload: &[u8], kind: fn(Name) -> AdvisoryKind) -> Result<Advisory, Reject> {
+    let AdvisoryJson { server, server_id, domain, stream } = read(payload)?;
+    if server.is_empty() {
+        return Err(malformed("the advisory names no server", None));
+    }
+    let [name, id, domain, stream] = [&server, &server_id, &domain, &stream].map(|text| Name::new(text));
+    Ok(Advisory { name, peer: PeerId::of_server(&server), id, domain, kind: kind(stream) })
+}
+
+fn read<'a, T: Deserialize<'a>>(payload: &'a [u8]) -> Result<T, Reject> {
+    let json = strict::<Object<T>>(payload)?.map(|Object(json)| json);
+    json.map_err(|error| malformed(&error.to_string(), lenient::Text::of(payload).sender()))
 }
 
 fn decode_election(payload: &[u8]) -> Result<Advisory, Reject> {
-    let Object(json) = strict::<Object<ElectionJson<'_>>>(payload)?
-        .map_err(|error| malformed(&error.to_string(), lenient::Text::of(payload).sender()))?;
+    let json: ElectionJson<'_> = read(payload)?;
     let peer = PeerId::parse(&json.leader).filter(PeerId::is_valid);
     let peer = peer.ok_or_else(|| malformed("the advisory names no leader", None))?;
     let (domain, kind) = (Name::new(&json.domain), AdvisoryKind::Elected);

@@ -42,22 +42,13 @@ fn numbers(text: &str) -> Option<(u32, u32, u32)> {
 /// peers from its own list without a majority. Later versions step down when they lose the majority (measured
 /// on 2.12.8).
 pub(crate) fn decides_alone(text: &str) -> Option<bool> {
-    let (major, minor, patch) = numbers(text)?;
-    Some(match (major, minor) {
-        (2, 11) => patch >= 12,
-        (2, 12) => patch >= 4,
-        release => release > (2, 12),
-    })
+    numbers(text).map(|it| it >= (2, 12, 4) || matches!(it, (2, 11, 12..)))
 }
 
 /// Whether a server of this version may go on responding and voting in lame duck mode, while its leader flags
 /// it as offline. Measured: 2.14.10 and 2.15.3 do; 2.10.25 to 2.14.6 and 2.15.1 fall silent at once.
 pub(crate) fn responds_in_lame_duck_mode(text: &str) -> bool {
-    version(text).is_some_and(|(major, minor, patch, _)| match (major, minor) {
-        (2, 14) => patch > 6,
-        (2, 15) => patch > 1,
-        release => release > (2, 15),
-    })
+    numbers(text).is_some_and(|it| it >= (2, 15, 2) || matches!(it, (2, 14, 7..)))
 }
 
 /// Whether an operator can lower the quorum on a server of this version.
