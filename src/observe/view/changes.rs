@@ -48,8 +48,7 @@ impl GroupChanges {
     /// Records the peers that are new in the leader's complete list.
     pub(super) fn record_joined(&mut self, new: impl Iterator<Item = PeerId>, now: Stamp) {
         self.joined.extend(new.map(|id| (now, id)));
-        let surplus = self.joined.len().saturating_sub(JOINED_MAX);
-        self.joined.drain(..surplus);
+        self.joined.retain_back(JOINED_MAX);
     }
 
     /// Updates the recent leader changes, membership changes and pending API requests, and adds them to the
@@ -103,8 +102,7 @@ impl GroupChanges {
                 self.reported.push_back((*at, advisory.peer));
             }
         }
-        let surplus = self.reported.len().saturating_sub(REPORTED_ELECTIONS_MAX);
-        self.reported.drain(..surplus);
+        self.reported.retain_back(REPORTED_ELECTIONS_MAX);
         let follows = |named: &Option<Name>| {
             self.leader.as_ref().is_none_or(|(_, leader)| named.as_ref() == Some(leader))
         };
@@ -157,10 +155,8 @@ impl GroupChanges {
     }
 
     fn push(&mut self, at: Stamp, from: (PeerId, Name), to: Name, reported: bool) {
-        if self.leaders.len() >= LEADER_CHANGES_MAX {
-            self.leaders.pop_front();
-        }
         self.leaders.push_back(LeaderChange { at, from, to, announced: false, reported });
+        self.leaders.retain_back(LEADER_CHANGES_MAX);
     }
 }
 

@@ -390,9 +390,7 @@ impl History {
             (self.routes_checked, self.route_check_wanted) = (Some(epoch.opened), false);
         }
         self.openings.push_back((epoch.number, epoch.opened));
-        if self.openings.len() > OPENINGS_MAX {
-            self.openings.pop_front();
-        }
+        self.openings.retain_back(OPENINGS_MAX);
         self.receive_all(epoch);
         let room = GATEWAYS_MAX.saturating_sub(self.gateways.len());
         let unknown = epoch.gateways.iter().filter(|cluster| !self.gateways.contains(*cluster));

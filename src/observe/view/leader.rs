@@ -6,7 +6,6 @@
 //! A *claimant* is a server that names itself as leader. The *authoritative* leader is the claimant whose
 //! peer list we trust.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use super::contact::{LeaderTerm, TermStart};
@@ -77,15 +76,9 @@ pub(super) fn authority<'a>(
         let named_by = named_by.get(&reply.server.peer).copied().unwrap_or_default();
         (fresh > 0, named_by, fresh + 1 > meta.size / 2)
     };
-    let mut best = (rank(first), first, true);
-    for claimant in with_a_list {
-        match rank(claimant).cmp(&best.0) {
-            Ordering::Greater => best = (rank(claimant), claimant, true),
-            Ordering::Equal => best.2 = false,
-            Ordering::Less => {}
-        }
-    }
-    best.2.then_some(best.1)
+    let ranked: Vec<_> = with_a_list.chain([first]).map(|claimant| (rank(claimant), claimant)).collect();
+    let (best, winner) = ranked.iter().max_by_key(|(rank, _)| rank)?;
+    (ranked.iter().filter(|(rank, _)| rank == best).count() == 1).then_some(*winner)
 }
 
 /// Returns the entries of a leader's peer list, one per peer and without the leader itself.

@@ -85,7 +85,7 @@ pub(crate) struct CrashLoop {
 
 fn keep<T>(list: &mut VecDeque<T>, item: T) {
     list.push_back(item);
-    list.drain(..list.len().saturating_sub(KEPT_MAX));
+    list.retain_back(KEPT_MAX);
 }
 
 /// Whether `peer` is the last known leader (`leader`), or lost the leadership after `since`.

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::History;
+use super::{History, ServerHistory};
 use crate::base::name::{Name, PeerId};
 use crate::observe::epoch::{EpochData, Plan, ServerKey};
 use crate::observe::view::Streak;
@@ -55,11 +55,11 @@ impl DomainMove {
             .is_some_and(|streak| streak.epochs >= ARRIVED_MIN.0 && streak.duration() >= ARRIVED_MIN.1)
     }
 
-    fn follow(&mut self, epoch: &EpochData, history: &mut History) {
+    fn follow(&mut self, epoch: &EpochData, servers: &mut BTreeMap<ServerKey, Box<ServerHistory>>) {
         for peer in &self.members {
             if epoch.heard(&key(&self.new, *peer)) {
                 self.moved.insert(*peer);
-                history.servers.remove(&key(&self.new, *peer));
+                servers.remove(&key(&self.new, *peer));
             } else if epoch.heard(&key(&self.old, *peer)) {
                 self.moved.remove(peer);
             }
@@ -79,56 +79,6 @@ impl DomainMoves {
             plan.statsz_domains.clear();
         }
         plan
-    }
-
-    /// Returns the epoch with the peers that have changed their domain rewritten to their old domain. The
-    /// epoch is not copied unless a domain change is involved.
-    fn apply<'a>(&mut self, epoch: &'a EpochData, history: &mut History) -> Cow<'a, EpochData> {
-        let phantoms = self.detect(epoch, history);
-        if self.0.is_empty() && phantoms.is_empty() {
-            return Cow::Borrowed(epoch);
-        }
-        self.0.retain(|key, change| {
-            let Some(group) = history.group(key) else { return false };
-            change.members.clone_from(&group.members);
-            change.moved.retain(|peer| group.members.contains(peer));
-            if change.has_namesakes(epoch) || (change.has_arrived(epoch) && group.settled) {
-                return false;
-            }
-            change.follow(epoch, history);
-            !change.moved.is_empty()
-        });
-        let mut epoch = epoch.clone();
-        epoch.respondents.retain(|respondent| !phantoms.contains(&respondent.key));
-        self.refile(&mut epoch);
-        Cow::Owned(epoch)
-    }
-
-    /// Detects domain changes: a peer is missing while a server with its name and cluster responds under
-    /// another domain.
-    ///
-    /// Returns the old keys of the moved peers that are in no known group yet. The epoch expected those keys
-    /// only because a leader lists the peers.
-    fn detect(&mut self, epoch: &EpochData, history: &History) -> BTreeSet<ServerKey> {
-        let missing: BTreeMap<PeerId, &ServerKey> =
-            epoch.missing().map(|server| (server.key.peer, &server.key)).collect();
-        let mut phantoms = BTreeSet::new();
-        for reply in epoch.replies.iter().take_while(|_| !missing.is_empty()) {
-            let (server, is_member) = (&reply.server, reply.jetstream.meta().is_some());
-            let is_unknown = || is_member && history.group_of(&ServerKey::of(server)).is_none();
-            let Some(before) = missing.get(&server.peer).filter(|_| is_unknown()) else { continue };
-            let Some((key, group)) =
-                history.group_of(before).and_then(|key| Some((key, history.group(key)?)))
-            else {
-                phantoms.extend(follows_into(&before.domain, reply, epoch).then(|| (*before).clone()));
-                continue;
-            };
-            if group.clusters.contains(&server.cluster) && self.0.len() < MOVES_MAX {
-                let (old, new) = (before.domain.clone(), server.domain.clone());
-                self.0.entry(key.clone()).or_insert(DomainMove { old, new, ..DomainMove::default() });
-            }
-        }
-        phantoms
     }
 
     fn refile(&self, epoch: &mut EpochData) {
@@ -159,12 +109,53 @@ impl DomainMoves {
 }
 
 impl History {
-    /// Returns the epoch with the peers of an ongoing domain change rewritten to their old domain.
+    /// Returns the epoch with the peers that have changed their domain rewritten to their old domain. The
+    /// epoch is not copied unless a domain change is involved.
     pub(crate) fn follow_domains<'a>(&mut self, epoch: &'a EpochData) -> Cow<'a, EpochData> {
-        let mut moves = std::mem::take(&mut self.moves);
-        let epoch = moves.apply(epoch, self);
-        self.moves = moves;
-        epoch
+        let phantoms = self.detect_moves(epoch);
+        if self.moves.0.is_empty() && phantoms.is_empty() {
+            return Cow::Borrowed(epoch);
+        }
+        self.moves.0.retain(|key, change| {
+            let Some(group) = self.groups.get(key) else { return false };
+            change.members.clone_from(&group.members);
+            change.moved.retain(|peer| group.members.contains(peer));
+            if change.has_namesakes(epoch) || (change.has_arrived(epoch) && group.settled) {
+                return false;
+            }
+            change.follow(epoch, &mut self.servers);
+            !change.moved.is_empty()
+        });
+        let mut epoch = epoch.clone();
+        epoch.respondents.retain(|respondent| !phantoms.contains(&respondent.key));
+        self.moves.refile(&mut epoch);
+        Cow::Owned(epoch)
+    }
+
+    /// Detects domain changes: a peer is missing while a server with its name and cluster responds under
+    /// another domain.
+    ///
+    /// Returns the old keys of the moved peers that are in no known group yet. The epoch expected those keys
+    /// only because a leader lists the peers.
+    fn detect_moves(&mut self, epoch: &EpochData) -> BTreeSet<ServerKey> {
+        let missing: BTreeMap<PeerId, &ServerKey> =
+            epoch.missing().map(|server| (server.key.peer, &server.key)).collect();
+        let mut phantoms = BTreeSet::new();
+        for reply in epoch.replies.iter().take_while(|_| !missing.is_empty()) {
+            let (server, is_member) = (&reply.server, reply.jetstream.meta().is_some());
+            let is_unknown = || is_member && self.group_of(&ServerKey::of(server)).is_none();
+            let Some(before) = missing.get(&server.peer).filter(|_| is_unknown()) else { continue };
+            let Some((key, group)) = self.group_of(before).and_then(|key| Some((key, self.group(key)?)))
+            else {
+                phantoms.extend(follows_into(&before.domain, reply, epoch).then(|| (*before).clone()));
+                continue;
+            };
+            if group.clusters.contains(&server.cluster) && self.moves.0.len() < MOVES_MAX {
+                let (old, new) = (before.domain.clone(), server.domain.clone());
+                self.moves.0.entry(key.clone()).or_insert(DomainMove { old, new, ..DomainMove::default() });
+            }
+        }
+        phantoms
     }
 
     /// Returns a note about each group that is changing its domain.

@@ -215,10 +215,8 @@ impl<'a> Clusters<'a> {
         let mut superclusters: Vec<BTreeSet<&Name>> = Vec::new();
         for (from, listed) in &self.listed {
             let mut joined: BTreeSet<&Name> = listed.iter().copied().chain([*from]).collect();
-            let (touching, apart): (Vec<_>, Vec<_>) =
-                superclusters.into_iter().partition(|other| !other.is_disjoint(&joined));
+            let touching: Vec<_> = superclusters.extract_if(.., |it| !it.is_disjoint(&joined)).collect();
             joined.extend(touching.into_iter().flatten());
-            superclusters = apart;
             superclusters.push(joined);
         }
         let mut pairs = Vec::new();
