@@ -406,7 +406,9 @@ fn sentence(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
         (Role::Candidate, _) => parts.push("no leader (Raft candidate)".to_owned()),
         (Role::Follower | Role::Other, None) => parts.push("no leader".to_owned()),
         (Role::Follower | Role::Other, Some(leader)) if about == Some(raft.server.peer) => {
-            parts.push(format!("follows {}{}", peer_label(leader, raft, group), seen_ago(raft, leader)));
+            let seen = raft.peers.get(&leader).and_then(|peer| peer.last_seen);
+            let ago = seen.map_or_default(|seen| format!(", which it last saw {} ago", human_duration(seen)));
+            parts.push(format!("follows {}{ago}", peer_label(leader, raft, group)));
         }
         (Role::Leader | Role::Follower | Role::Other, _) => {}
     }
@@ -447,11 +449,6 @@ fn contacts(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
         }
     });
     Some(join_some(lost)).filter(|lost| !lost.is_empty()).map(|lost| format!("last saw {lost}"))
-}
-
-fn seen_ago(raft: &Raft, id: PeerId) -> String {
-    let seen = raft.peers.get(&id).and_then(|peer| peer.last_seen);
-    seen.map_or_default(|seen| format!(", which it last saw {} ago", human_duration(seen)))
 }
 
 /// Returns a peer's display name: the name in the view, or else the name in the `RAFTZ` reply.

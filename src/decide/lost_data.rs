@@ -86,23 +86,20 @@ pub(crate) fn describe_fall(before: u64, after: u64) -> String {
 
 /// Describes how a stream lost its messages or disappeared.
 pub(crate) fn describe_lost_stream(stream: &LostStream) -> String {
-    match stream.sequences {
-        Some((before, after)) => describe_fall(before, after),
-        None if stream.lost_with_log => {
-            "it was deleted or replaced after the meta log had gone backwards".to_owned()
-        }
+    let text = match stream.sequences {
+        Some((before, after)) => return describe_fall(before, after),
+        None if stream.lost_with_log => "it was deleted or replaced after the meta log had gone backwards",
         None if stream.was_orphan => {
-            "it was deleted or replaced after a restart, probably because the meta log was lost".to_owned()
+            "it was deleted or replaced after a restart, probably because the meta log was lost"
         }
-        None if stream.lost_its_account => "its account was removed or has expired".to_owned(),
-        None if stream.lost_its_server => {
-            "its server was removed, and no other server has taken it over".to_owned()
-        }
+        None if stream.lost_its_account => "its account was removed or has expired",
+        None if stream.lost_its_server => "its server was removed, and no other server has taken it over",
         None if stream.in_full_restart => {
-            "it was missing after all servers restarted, and no deletion was seen".to_owned()
+            "it was missing after all servers restarted, and no deletion was seen"
         }
-        None => "it has been missing since its server came back, for an unknown reason".to_owned(),
-    }
+        None => "it has been missing since its server came back, for an unknown reason",
+    };
+    text.to_owned()
 }
 
 /// Returns what is wrong with a consumer that is ahead of its stream.

@@ -46,11 +46,12 @@ pub(crate) fn quorum(voters: usize) -> usize {
 }
 
 /// The state of one replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ReplicaState {
     InSync,
     /// The replica's server does not respond.
+    #[default]
     Offline,
     /// The server responds, but does not list the replica.
     Missing,
@@ -83,7 +84,7 @@ pub(crate) enum ReplicaState {
 }
 
 /// The classification of one replica.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct JudgedReplica {
     pub(crate) state: ReplicaState,
     pub(crate) sequence: u64,
@@ -361,14 +362,7 @@ impl<'a> Evidence<'a> {
         let Some(own) = self.asset.replica(peer) else {
             let answers = self.latest.servers.contains_key(&peer);
             let state = if answers { ReplicaState::Missing } else { ReplicaState::Offline };
-            return JudgedReplica {
-                state,
-                sequence: 0,
-                missing: 0,
-                has_earlier_position: false,
-                keeps_up: false,
-                is_observer: false,
-            };
+            return JudgedReplica { state, ..JudgedReplica::default() };
         };
         let fault = self.fault(peer);
         let keeps_up = leader.is_some_and(|leader| {

@@ -121,7 +121,8 @@ impl<'a> GroupInventory<'a> {
                 self.group.led && it.members.is_subset(&self.online) && it.condition.stale_voters == 0;
             (self.all_online && it.condition.is_broken())
                 || (is_down && (self.all_online || is_unrelated))
-                || self.cannot_write(it).chain(self.lack_account(it)).next().is_some()
+                || self.cannot_write(it).next().is_some()
+                || self.has_online_replica(it, ReplicaState::AccountDisabled)
         })
     }
 
@@ -137,10 +138,10 @@ impl<'a> GroupInventory<'a> {
     /// Whether these streams or consumers are unavailable, or a server reports a write error for a stream. That is
     /// critical even if the stream keeps its quorum, because the consumers that the server leads can stop delivering.
     fn is_critical(&self, placement: &Placement) -> bool {
-        let has_error = |peer| placement.condition.flaws.get(&peer) == Some(&ReplicaState::WriteFailed);
+        let has_error = self.has_online_replica(placement, ReplicaState::WriteFailed);
         let is_lasting = self.waits || self.cannot_write(placement).next().is_some();
         let is_down = is_lasting && self.availability(placement) == Availability::Unavailable;
-        is_down || (self.cannot_write(placement).any(has_error) && placement.totals().0 > 0)
+        is_down || (has_error && placement.totals().0 > 0)
     }
 
     /// Returns these streams' share of [`Problem::outage`]. The servers count too, because the first write error
@@ -164,25 +165,14 @@ impl<'a> GroupInventory<'a> {
             && !placements.iter().any(|it| self.is_critical(it))
     }
 
+    /// Returns the online peers that cannot write their replicas of these streams or consumers.
     fn cannot_write(&self, placement: &Placement) -> impl Iterator<Item = PeerId> {
-        self.online_with(placement, ReplicaState::cannot_write)
+        let failed = placement.condition.flaws.iter().filter(|(_, state)| state.cannot_write());
+        failed.map(|(peer, _)| *peer).filter(|peer| self.online.contains(peer))
     }
 
-    fn lack_account(&self, placement: &Placement) -> impl Iterator<Item = PeerId> {
-        self.online_with(placement, |state| state == ReplicaState::AccountDisabled)
-    }
-
-    fn replaying(&self, placement: &Placement) -> impl Iterator<Item = PeerId> {
-        self.online_with(placement, |state| state == ReplicaState::Replaying)
-    }
-
-    fn online_with(
-        &self,
-        placement: &Placement,
-        is: fn(ReplicaState) -> bool,
-    ) -> impl Iterator<Item = PeerId> {
-        let flaws = placement.condition.flaws.iter();
-        flaws.filter(move |(peer, state)| is(**state) && self.online.contains(peer)).map(|(peer, _)| *peer)
+    fn has_online_replica(&self, placement: &Placement, wanted: ReplicaState) -> bool {
+        placement.condition.flaws.iter().any(|(peer, state)| *state == wanted && self.online.contains(peer))
     }
 
     fn availability(&self, placement: &Placement) -> Availability {
@@ -227,9 +217,9 @@ impl<'a> GroupInventory<'a> {
             let error = first.iter().find_map(|(.., it)| it.condition.errors.values().next());
             let cause = self.cause(&due_to, error.map(|it| &**it));
             (ProbableCause::ReplicasCannotWrite, format!("{assets}: {cause}"))
-        } else if broken.iter().any(|it| self.lack_account(it).next().is_some()) {
+        } else if broken.iter().any(|it| self.has_online_replica(it, ReplicaState::AccountDisabled)) {
             (ProbableCause::AccountDisabled, format!("{assets}: the account lost JetStream"))
-        } else if broken.iter().any(|it| self.replaying(it).next().is_some()) {
+        } else if broken.iter().any(|it| self.has_online_replica(it, ReplicaState::Replaying)) {
             (ProbableCause::FollowersReplaying, format!("{assets}: the followers cannot catch up"))
         } else if broken.iter().all(lacks_only_servers) {
             (ProbableCause::ReplicasUnassigned, all_online)

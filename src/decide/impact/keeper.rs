@@ -57,13 +57,6 @@ impl Default for InventoryOptions {
     }
 }
 
-impl InventoryOptions {
-    /// Whether an inventory is at most two refresh intervals old, so that a watcher can adopt all of it.
-    fn is_recent(self, taken_ns: i64, now_ns: i64) -> bool {
-        self.every.is_some_and(|every| between(taken_ns, now_ns) <= every * 2)
-    }
-}
-
 /// A watcher's inventory of streams and consumers for each meta group, and their availability as of the last
 /// poll.
 #[derive(Clone, Debug, Default)]
@@ -118,15 +111,14 @@ impl InventoryKeeper {
 
     /// Adopts the inventories from the saved state or from the active watcher.
     pub(crate) fn adopt(&mut self, inventories: Inventories, now: Stamp) {
-        if self.options.every.is_none() {
-            return;
-        }
+        let Some(every) = self.options.every else { return };
         self.inventories = inventories;
         self.add_inherited_losses();
         self.schedules.clear();
         self.task_health = TaskHealth::default();
         for Inventory { taken_ns, hosts, continuity, .. } in self.inventories.values_mut() {
-            if self.options.is_recent(*taken_ns, now.wall_ns()) {
+            // An inventory that is at most two refresh intervals old is adopted as it is.
+            if between(*taken_ns, now.wall_ns()) <= every * 2 {
                 continue;
             }
             // The peers that were online then may have been assigned new replicas since.

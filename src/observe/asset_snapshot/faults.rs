@@ -330,11 +330,6 @@ impl FaultReports {
         self.check_of(server).is_some_and(|check| !reports_error(check))
     }
 
-    /// Whether the server's `RAFTZ` reply shows a running Raft node for its replica of the asset `key`.
-    fn runs_node(&self, server: PeerId, key: &AssetKey, raft_group: Option<&str>) -> bool {
-        self.nodes_of(server, key).zip(raft_group).is_some_and(|(nodes, name)| nodes.contains_key(name))
-    }
-
     fn check_of(&self, server: PeerId) -> Option<&HealthCheck> {
         self.checks.get(&server)?.as_ref().ok().filter(|check| check.unchecked_reason().is_none())
     }
@@ -350,8 +345,9 @@ impl AssetSnapshot {
     /// list its streams.
     pub(crate) fn has_checked(&self, server: PeerId, key: &AssetKey) -> bool {
         let raft_group = self.assets.get(key).and_then(|asset| asset.raft_group.as_deref());
-        self.faults.runs_node(server, key, raft_group)
-            || (self.faults.has_passed(server, key) && self.failures.is_empty())
+        let nodes = self.faults.nodes_of(server, key);
+        let runs_node = nodes.zip(raft_group).is_some_and(|(nodes, name)| nodes.contains_key(name));
+        runs_node || (self.faults.has_passed(server, key) && self.failures.is_empty())
     }
 }
 

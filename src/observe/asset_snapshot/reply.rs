@@ -313,12 +313,6 @@ impl StreamConfig {
     }
 }
 
-impl State {
-    fn first_ns(&self) -> i64 {
-        if self.messages > 0 { wall_ns(self.first_ts.as_deref()).max(0) } else { 0 }
-    }
-}
-
 impl ConsumerConfig {
     /// Whether the consumer counts as durable. Ephemeral consumers are ignored, because clients recreate
     /// them, as a KV watch does, and an operator cannot edit them.
@@ -555,23 +549,17 @@ impl Asset {
         [created_ns, now_ns]: [i64; 2],
     ) {
         self.migrating |= cluster.desired.is_some();
-        let (server, first_ns) = (target.peer, state.first_ns());
+        let server = target.peer;
+        let first_ns = if state.messages > 0 { wall_ns(state.first_ts.as_deref()).max(0) } else { 0 };
+        // Skip the server's own entry, which appears in its replica list while there is no leader.
+        let others = cluster.replicas.iter().filter(|row| row.peer != server);
+        let listed =
+            |&ReplicaRow { peer, active, lag, offline, .. }| ListedReplica { peer, active, lag, offline };
         self.replicas.reserve_exact(1);
         self.replicas.push(Replica {
             server,
             leader: cluster.leader.as_deref().map(PeerId::of_server),
-            // Skip the server's own entry, which appears in its replica list while there is no leader.
-            others: cluster
-                .replicas
-                .iter()
-                .filter(|row| row.peer != server)
-                .map(|&ReplicaRow { peer, active, lag, offline, .. }| ListedReplica {
-                    peer,
-                    active,
-                    lag,
-                    offline,
-                })
-                .collect(),
+            others: others.map(listed).collect(),
             has_raft_node: cluster.raft_group.is_some() || !cluster.replicas.is_empty(),
             first: state.first_seq,
             sequence: state.last_seq,

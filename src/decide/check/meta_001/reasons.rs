@@ -30,6 +30,10 @@ fn gone_since(examined: &ExaminedPeer<'_>) -> Option<Stamp> {
     Some(examined.peer.symptoms.down_since?).max(last_sign_of_life(examined))
 }
 
+fn leader<'a>(examined: &ExaminedPeer<'a>) -> Option<&'a Name> {
+    Some(&examined.group.authority.as_ref()?.name)
+}
+
 pub(super) fn sentence(text: &str) -> Option<String> {
     Some(text.to_owned())
 }
@@ -44,22 +48,16 @@ pub(super) fn removal_not_agreed(examined: &ExaminedPeer<'_>) -> Option<String> 
 }
 
 pub(super) fn follows_leader(examined: &ExaminedPeer<'_>) -> Option<String> {
-    Some(format!("it is responding and following {}", examined.group.authority.as_ref()?.name))
+    Some(format!("it is responding and following {}", leader(examined)?))
 }
 
 pub(super) fn not_in_list(examined: &ExaminedPeer<'_>) -> Option<String> {
-    let leader = examined.group.authority.as_ref().map(|leader| leader.name.to_string());
-    Some(format!(
-        "it is missing from the complete peer list of {}",
-        leader.as_deref().unwrap_or("the last leader")
-    ))
+    let leader = leader(examined).map_or_else(|| "the last leader".to_owned(), Name::to_string);
+    Some(format!("it is missing from the complete peer list of {leader}"))
 }
 
 pub(super) fn flagged_in_contact(examined: &ExaminedPeer<'_>) -> Option<String> {
-    Some(format!(
-        "{} marks it as offline, but is in contact with it",
-        examined.group.authority.as_ref()?.name
-    ))
+    Some(format!("{} marks it as offline, but is in contact with it", leader(examined)?))
 }
 
 pub(super) fn responds(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -110,15 +108,13 @@ pub(super) fn successors(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn stop_announced(examined: &ExaminedPeer<'_>) -> Option<String> {
-    let heard = examined.peer.symptoms.announced.map(|(at, kind)| match kind {
-        AnnouncementKind::Shutdown => format!("it sent a shutdown event at {at}"),
-        AnnouncementKind::Lameduck => format!("it entered lame duck mode at {at}"),
-    });
     let who = if examined.peer.symptoms.flag_epochs > 0 { "the leader" } else { "another peer" };
-    heard.or_else(|| {
-        Some(format!(
-            "{who} marked it offline without waiting for a timeout, which indicates a clean shutdown"
-        ))
+    Some(match examined.peer.symptoms.announced {
+        Some((at, AnnouncementKind::Shutdown)) => format!("it sent a shutdown event at {at}"),
+        Some((at, AnnouncementKind::Lameduck)) => format!("it entered lame duck mode at {at}"),
+        None => {
+            format!("{who} marked it offline without waiting for a timeout, which indicates a clean shutdown")
+        }
     })
 }
 
@@ -263,10 +259,7 @@ pub(super) fn responds_directly(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn conflicting_responses(examined: &ExaminedPeer<'_>) -> Option<String> {
-    Some(format!(
-        "conflicting responses claim to come from the leader {}",
-        examined.group.authority.as_ref()?.name
-    ))
+    Some(format!("conflicting responses claim to come from the leader {}", leader(examined)?))
 }
 
 pub(super) fn new_names(examined: &ExaminedPeer<'_>) -> Option<String> {
