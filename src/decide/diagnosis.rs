@@ -256,15 +256,8 @@ pub(crate) fn conclude(
             ),
             None => ("its health check passes (streams were not checked)", None),
         };
-        let (server, says) = (server.name.clone(), says.to_owned());
-        statements.push(ServerStatement {
-            rank: 0,
-            server,
-            asked: "HEALTHZ",
-            says,
-            kind,
-            missing: Vec::new(),
-        });
+        let (server, says, missing) = (server.name.clone(), says.to_owned(), Vec::new());
+        statements.push(ServerStatement { rank: 0, server, asked: "HEALTHZ", says, kind, missing });
     }
     // A server that has just restarted also reports that it never had a leader, so the group counts as new
     // only if all peers report that.

@@ -279,15 +279,11 @@ impl AssetReport {
         let Placement { members, condition, .. } = placement;
         let replicas = members.len().saturating_add(condition.unassigned);
         let label = |peer| self.labels.get(&peer).cloned().unwrap_or_default();
+        let online = members.intersection(&self.online).count();
         AffectedAsset {
             state: Some(availability),
             reason: describe_condition(condition, members.len(), label),
-            ..AffectedAsset::new(
-                key,
-                &self.inventory.accounts,
-                replicas,
-                members.intersection(&self.online).count(),
-            )
+            ..AffectedAsset::new(key, &self.inventory.accounts, replicas, online)
         }
     }
 
@@ -315,11 +311,9 @@ impl AssetReport {
     pub(crate) fn holds(&self, filter: &AssetFilter) -> bool {
         let Inventory { placements, accounts, .. } = &self.inventory;
         let mut keys = placements.iter().flat_map(Placement::keys);
+        let is_selected = |it: &LostData| filter.has(&it.account, it.account_name.as_deref(), &it.stream);
         keys.any(|key| filter.has(&key.account, accounts.get(&key.account).map(String::as_str), &key.stream))
-            || self
-                .lost_data()
-                .iter()
-                .any(|it| filter.has(&it.account, it.account_name.as_deref(), &it.stream))
+            || self.lost_data().iter().any(is_selected)
     }
 
     /// Describes the streams and consumers that removing this peer would lose.

@@ -65,13 +65,6 @@ fn knows_less(peer: &PeerView, kind: CauseKind, now: Stamp) -> bool {
 
 /// Whether this cause may be only a guess by a watcher that missed part of the evidence.
 fn is_guess(kind: CauseKind) -> bool {
-    matches!(
-        kind,
-        CauseKind::Unknown
-            | CauseKind::CrashedOrUnreachable
-            | CauseKind::DownBeforeTerm
-            | CauseKind::FrozenOrPartitioned
-            | CauseKind::Crashed
-            | CauseKind::Stopping
-    )
+    use CauseKind::*;
+    matches!(kind, Unknown | CrashedOrUnreachable | DownBeforeTerm | FrozenOrPartitioned | Crashed | Stopping)
 }

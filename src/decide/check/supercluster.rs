@@ -61,11 +61,8 @@ pub(super) fn attribute_lost_quorum(result: &mut Finding, group: &GroupView, con
     if result.cause() == Some(CauseKind::TooFewMembers) {
         let shut_down = clusters::where_all_peers(group, PeerView::has_announced_stop);
         let known = clusters::silent(group).into_iter().filter(|it| !shut_down.contains(it));
-        let lost: Vec<Name> = known
-            .chain(clusters::known_only_from_gateways(group, context))
-            .take(NAMED_MAX)
-            .cloned()
-            .collect();
+        let inferred = clusters::known_only_from_gateways(group, context);
+        let lost: Vec<Name> = known.chain(inferred).take(NAMED_MAX).cloned().collect();
         result.problem.attribution = (!lost.is_empty()).then_some(Attribution::Clusters(lost));
     }
 }

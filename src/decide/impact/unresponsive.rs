@@ -69,10 +69,8 @@ impl AssetReport {
         let (worst_case, mut assets) = (self.worst_case(), Vec::new());
         for (it, worst) in worst_case.affected().filter(|(_, worst)| *worst == Availability::Unavailable) {
             if !self.is_surely_down(it) {
-                assets.extend(
-                    it.keys()
-                        .map(|key| AffectedAsset { state: None, ..worst_case.describe(&key, it, worst) }),
-                );
+                let described = it.keys().map(|key| worst_case.describe(&key, it, worst));
+                assets.extend(described.map(|asset| AffectedAsset { state: None, ..asset }));
             }
         }
         assets.sort_unstable();

@@ -30,19 +30,14 @@ pub(super) fn report(stop: &StopRequest, group: &Name, decision: &GateDecision) 
     let blocking = decision.blocking.iter().map(|it| (it.asset.to_string(), why(it)));
     let changing =
         decision.changing.iter().map(|it| (it.asset.to_string(), "it cannot be evaluated yet".to_owned()));
+    let doomed = decision.doomed.iter().filter(|it| !it.accepted).map(DoomedServer::description);
+    let reasons =
+        decision.unknown.iter().cloned().chain(doomed).chain(meta).chain(broken_routes).chain(alerts);
     GateReport {
         groups: vec![group.clone()],
         flags_hash: Name::new(&base62(&asked).take(16).map(char::from).collect::<String>()),
         open: decision.safety() == Safety::Safe,
-        reasons: decision
-            .unknown
-            .iter()
-            .cloned()
-            .chain(decision.doomed.iter().filter(|it| !it.accepted).map(DoomedServer::description))
-            .chain(meta)
-            .chain(broken_routes)
-            .chain(alerts)
-            .collect(),
+        reasons: reasons.collect(),
         asset_count: (decision.blocking.len() + decision.changing.len()) as u64,
         assets: blocking.chain(changing).collect(),
     }

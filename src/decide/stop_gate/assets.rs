@@ -270,11 +270,8 @@ impl<'a> RemainingReplicas<'a> {
         stopping: &BTreeSet<PeerId>,
         accepts_difference: bool,
     ) -> Self {
-        let (going, mut staying): (Vec<_>, Vec<_>) = asset
-            .replicas
-            .iter()
-            .map(|(peer, own)| (*peer, *own))
-            .partition(|(peer, _)| stopping.contains(peer));
+        let replicas = asset.replicas.iter().map(|(peer, own)| (*peer, *own));
+        let (going, mut staying): (Vec<_>, Vec<_>) = replicas.partition(|(peer, _)| stopping.contains(peer));
         let counts_nowhere = |peer| {
             evidence.group.peer(peer).is_some_and(is_out) || evidence.snapshots.cannot_write(peer).is_some()
         };
@@ -310,11 +307,7 @@ impl<'a> RemainingReplicas<'a> {
                     || (any_counts && asset.comparison.shortfall(*peer, *other).is_some())
             })
         };
-        let fullest = going
-            .iter()
-            .find(is_fullest)
-            .filter(|_| has_one_in_sync && !accepts_difference)
-            .map(|(peer, _)| *peer);
+        let fullest = going.iter().find(is_fullest).filter(|_| has_one_in_sync && !accepts_difference);
         let is_at_limit =
             |peer| evidence.snapshots.earlier.servers.get(peer).is_some_and(|it| it.reached_limits.any());
         // With more servers than replicas, every full server could otherwise be refused for another one's stream.
@@ -337,7 +330,7 @@ impl<'a> RemainingReplicas<'a> {
             is_a_repair: is_repair_elsewhere
                 || is_a_repair(asset, evidence.group, &going, &staying, is_at_stake),
             stops_only_replicas_with_gaps,
-            fullest,
+            fullest: fullest.map(|(peer, _)| *peer),
             restart_losses,
             elects_a_laggard: laggards.iter().any(|peer| !evidence.first_to_restart.contains(peer)),
             laggards,
@@ -380,11 +373,8 @@ impl<'a> RemainingReplicas<'a> {
             let may_go = self.is_a_repair && !self.loses_messages && !stop.strict;
             let lacks_quorum = self.in_sync < self.needed && !self.stops_only_replicas_with_gaps;
             let is_at_risk = lacks_quorum || self.keeps_a_gap() || self.leaves_only_observers();
-            return is_at_risk.then_some(if may_go {
-                DecisionList::Interrupted
-            } else {
-                DecisionList::Blocking
-            });
+            let list = if may_go { DecisionList::Interrupted } else { DecisionList::Blocking };
+            return is_at_risk.then_some(list);
         }
         // Without `keep_messages`, the caller accepts the loss of a memory stream only if all its replicas stop.
         let must_keep = stop.keep_messages || asset.replicas.len() - self.staying.len() < size;

@@ -293,11 +293,9 @@ impl Polls {
             let ((heartbeats, unseen), last) = S::compute(self, |it| (it.unproven_routes(&last), last)).await;
             let is_missing =
                 |target: &TargetServer| last.servers.iter().all(|server| server.id != target.run);
+            let lacks_leader = |key| last.group(key).is_some_and(|group| group.silent_leader.is_some());
             let misses_a_server = snapshots.values().flat_map(|it| &it.targets).any(is_missing)
-                || snapshots
-                    .keys()
-                    .filter_map(|key| last.group(key))
-                    .any(|group| group.silent_leader.is_some());
+                || snapshots.keys().any(lacks_leader);
             if !heartbeats.is_empty()
                 && let Some(wait) = waits.next().map(Duration::from_millis)
             {

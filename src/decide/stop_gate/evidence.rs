@@ -63,14 +63,11 @@ impl GateEvidence {
         }
         // If a group responded only after the first poll, its streams were never listed, so it cannot be
         // evaluated.
-        let late = stop
-            .groups(&self.last)
-            .unwrap_or_default()
-            .into_iter()
-            .filter(|it| self.first.group(&it.key).is_none());
-        decision
-            .unknown
-            .extend(late.map(|group| format!("meta group {} responded too late to be checked", group.key)));
+        for group in stop.groups(&self.last).unwrap_or_default() {
+            if self.first.group(&group.key).is_none() {
+                decision.unknown.push(format!("meta group {} responded too late to be checked", group.key));
+            }
+        }
         let snapshots: Vec<&GroupSnapshots> =
             groups.iter().filter_map(|group| self.snapshots.get(&group.key)).collect();
         if snapshots.iter().all(|snapshots| snapshots.is_complete()) {
@@ -259,11 +256,10 @@ impl GroupStop<'_> {
         let Some(inventory) = self.snapshots.inventory.as_ref().filter(|it| !it.skipped.is_empty()) else {
             return;
         };
+        let skipped: BTreeSet<_> = inventory.skipped.iter().map(|peer| self.last.label_of(*peer)).collect();
         let why = format!(
             "the watcher cannot list the streams of {}, because a reply above max_payload would close a leaf node connection",
-            join_some(
-                inventory.skipped.iter().map(|peer| self.last.label_of(*peer)).collect::<BTreeSet<_>>()
-            )
+            join_some(skipped)
         );
         decision.record(EvidenceKind::EarlierLosses, Err(why));
     }

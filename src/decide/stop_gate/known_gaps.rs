@@ -52,9 +52,8 @@ impl KnownGaps {
     pub(super) fn apply<'a>(&self, mut asset: JudgedAsset<'a>, snapshot: &AssetSnapshot) -> JudgedAsset<'a> {
         let Some(gaps) = self.0.get(asset.key) else { return asset };
         let known = |peer| Some((peer, *gaps.get(&snapshot.servers.get(&peer)?.run)?));
-        for (peer, reused_until) in
-            Vec::from_iter(asset.members(|state| !state.is_broken()).filter_map(known))
-        {
+        let known: Vec<_> = asset.members(|state| !state.is_broken()).filter_map(known).collect();
+        for (peer, reused_until) in known {
             match reused_until.filter(|it| *it >= asset.first_sequence) {
                 Some(until) => asset.comparison.add_outdated(peer, until),
                 None if asset.may_be_short(peer) => {}
@@ -62,10 +61,9 @@ impl KnownGaps {
             }
             let missing =
                 asset.replicas.keys().filter_map(|other| asset.comparison.shortfall(peer, *other)).max();
-            asset
-                .replicas
-                .entry(peer)
-                .and_modify(|own| (own.state, own.missing) = (ReplicaState::Gap, missing.unwrap_or(0)));
+            if let Some(own) = asset.replicas.get_mut(&peer) {
+                (own.state, own.missing) = (ReplicaState::Gap, missing.unwrap_or(0));
+            }
         }
         asset
     }

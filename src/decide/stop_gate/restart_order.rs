@@ -30,13 +30,9 @@ pub(super) fn first_to_restart(group: &GroupView, snapshots: &GroupSnapshots) ->
 pub(super) fn shortfalls(asset: &JudgedAsset<'_>, group: &GroupView) -> Vec<(PeerId, u64)> {
     let is_file_stream = asset.key.consumer.is_none() && !asset.log_in_memory;
     let full = asset.replicas.iter().filter(|(_, own)| own.state == ReplicaState::Full);
-    let foremost = full.clone().map(|(_, own)| own.sequence).max();
-    let foremost =
-        foremost.filter(|_| is_file_stream && is_down_at_limit(asset) && could_elect_a_laggard(asset, group));
-    foremost
-        .into_iter()
-        .flat_map(|most| full.clone().map(move |(peer, own)| (*peer, most - own.sequence)))
-        .collect()
+    let applies = || is_file_stream && is_down_at_limit(asset) && could_elect_a_laggard(asset, group);
+    let foremost = full.clone().map(|(_, own)| own.sequence).max().filter(|_| applies());
+    foremost.map_or_default(|most| full.map(|(peer, own)| (*peer, most - own.sequence)).collect())
 }
 
 /// Whether the storage limit has cost the asset its quorum. A replica that is behind then can't catch up until a

@@ -110,11 +110,8 @@ impl TargetServer {
 
     /// Whether the server's lists have only some tens of kilobytes before compression.
     pub(crate) fn has_short_lists(&self) -> bool {
-        let entries = self
-            .totals
-            .zip(self.accounts)
-            .map(|((streams, consumers), accounts)| [streams, consumers, accounts]);
-        entries.is_some_and(|counts| counts.into_iter().fold(0, u64::saturating_add) <= SHORT_LIST_MAX)
+        let Some(((streams, consumers), accounts)) = self.totals.zip(self.accounts) else { return false };
+        streams.saturating_add(consumers).saturating_add(accounts) <= SHORT_LIST_MAX
     }
 
     /// Returns the `PING.JSZ` payload that asks this server to list its assets. The broadcast subject is used

@@ -94,11 +94,8 @@ pub(super) fn flaws(epoch: &EpochData, remarks: &mut Remarks) {
     let statsz = epoch.statsz.iter().map(|statsz| (&statsz.server, &statsz.flaws));
     for (server, flaws) in replies.chain(statsz) {
         for flaw in flaws {
-            remarks.add(
-                RemarkKind::Contradiction,
-                RemarkScope::of(server),
-                format!("{}: {flaw}", server.name),
-            );
+            let text = format!("{}: {flaw}", server.name);
+            remarks.add(RemarkKind::Contradiction, RemarkScope::of(server), text);
         }
     }
 }

@@ -159,10 +159,8 @@ impl GroupHistory {
             // A leader that responds without claiming to lead has stepped down, even if others still name it.
             let stepped_down =
                 |leader| members.get(&leader).is_some_and(|(reply, meta)| !claims(reply, meta));
-            let kept = self
-                .leader_term
-                .and_then(|term| term.leader)
-                .is_some_and(|leader| named(leader) && !stepped_down(leader));
+            let last = self.leader_term.and_then(|term| term.leader);
+            let kept = last.is_some_and(|leader| named(leader) && !stepped_down(leader));
             if !members.is_empty() && !kept {
                 self.leader_term = Some(LeaderTerm { leader: None, began: None });
             }

@@ -323,11 +323,8 @@ impl Restarts {
 
     pub(super) fn save(&self, now: Stamp) -> TrackerFields {
         let (mut fields, age) = (TrackerFields::default(), |at| millis(now.since(at)));
-        let recent = self
-            .recent
-            .iter()
-            .map(|it| (age(it.at), it.peer, it.cost_leader, it.cost_margin, it.run.clone()));
-        fields.put("restarts", recent.collect::<Vec<_>>());
+        let crash = |it: &Crash| (age(it.at), it.peer, it.cost_leader, it.cost_margin, it.run.clone());
+        fields.put("restarts", self.recent.iter().map(crash).collect::<Vec<_>>());
         // A separate field, because older watchers could not parse `restarts` with longer tuples.
         fields.put("away_ms", self.recent.iter().map(|it| millis(it.away)).collect::<Vec<_>>());
         let silent = self.silent.iter().map(|(peer, it)| (*peer, it.run.clone(), it.led, age(it.as_of)));
@@ -370,11 +367,8 @@ impl Restarts {
 
     /// Returns the saved IDs of the server processes that stopped responding without announcing a stop.
     pub(super) fn silent_runs(fields: &TrackerFields) -> Vec<Name> {
-        fields
-            .get::<Vec<(PeerId, Name, bool, u64)>>("silent_runs")
-            .into_iter()
-            .map(|(_, run, ..)| run)
-            .collect()
+        let saved: Vec<(PeerId, Name, bool, u64)> = fields.get("silent_runs");
+        saved.into_iter().map(|(_, run, ..)| run).collect()
     }
 
     /// Retracts the crashes for which another watcher received a stop announcement.

@@ -143,12 +143,10 @@ impl TotalOutages {
     pub(super) fn save(&self, group: &Name, now: Stamp) -> SavedTotalOutage {
         let Some(group) = self.0.get(group) else { return SavedTotalOutage::default() };
         let age = |at| millis(now.since(at));
+        let saved = |last: &TotalOutage| (age(last.since), age(last.until), last.facts.clone());
         SavedTotalOutage {
             unheard_ms: group.heard.filter(|_| group.silence_reason != SilenceReason::BetweenEpochs).map(age),
-            total_outage: group
-                .last
-                .as_ref()
-                .map(|last| (age(last.since), age(last.until), last.facts.clone())),
+            total_outage: group.last.as_ref().map(saved),
             spans_clusters: group.spans_clusters,
         }
     }

@@ -46,10 +46,8 @@ impl UnheardPeers {
                 let elapsed = clock.map_or(Duration::ZERO, |clock| {
                     clock.elapsed + clock.running_at.map_or(Duration::ZERO, |last| opened.since(last))
                 });
-                self.0.insert(
-                    peer.id,
-                    UnheardSince { run: peer.server_id.clone(), elapsed, running_at: Some(opened) },
-                );
+                let run = peer.server_id.clone();
+                self.0.insert(peer.id, UnheardSince { run, elapsed, running_at: Some(opened) });
             } else if let Some(clock) = clock {
                 self.0.insert(peer.id, UnheardSince { running_at: None, ..clock });
             }

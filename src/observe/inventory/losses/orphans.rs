@@ -167,15 +167,12 @@ impl OrphanSearch {
         let (kept, gone): (BTreeSet<_>, BTreeSet<_>) =
             tracked.into_iter().partition(|key| current.contains(key));
         let streams: BTreeSet<_> = kept.difference(&self.running).map(entry).collect();
+        let proven_ns = self.before.as_ref().and_then(|it| it.proven_ns);
         let remaining = (!streams.is_empty()).then(|| OrphanedStreams {
             restart_ns: self.restart_ns,
             seen_ns,
             streams,
-            proven_ns: self
-                .before
-                .as_ref()
-                .and_then(|it| it.proven_ns)
-                .or(self.has_new_proof.then_some(now_ns)),
+            proven_ns: proven_ns.or(self.has_new_proof.then_some(now_ns)),
             is_partial: self.has_log_survived(),
         });
         // Without a proof, what is gone in the first refresh may have been deleted before the restart.

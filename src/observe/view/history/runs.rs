@@ -274,12 +274,8 @@ impl History {
         group.restarts.add(Restarts::restore(&runs.restarts, times), times.now);
         group.removals.restore(runs.removed, times);
         for (peer, member) in runs.members.iter().filter(|_| counts_crashes) {
-            group.restarts.expect_run(
-                *peer,
-                member.facts().0.clone(),
-                runs.leader == Some(*peer),
-                times.confirmed,
-            );
+            let (run, led) = (member.facts().0.clone(), runs.leader == Some(*peer));
+            group.restarts.expect_run(*peer, run, led, times.confirmed);
         }
         self.stores.restore(key, runs.members);
     }

@@ -205,6 +205,7 @@ impl SavedGroup {
         let age = |at: Stamp| millis(now.since(at));
         let is_old = |at: &Stamp| history.last_informative.is_some_and(|last| !at.has_reached(last));
         let unagreed = group.unagreed_removal.as_ref();
+        let term_start = group.leader_term.and_then(|term| term.began);
         let shown =
             group.peers.iter().filter(|(id, peer)| group.members.contains(*id) || peer.trackers.is_away());
         Self {
@@ -217,10 +218,7 @@ impl SavedGroup {
             size: group.size.zip(group.quorum).filter(is_possible_size),
             rescue: group.rescue,
             leader: group.leader_term.and_then(|term| term.leader),
-            led_ms: group
-                .leader_term
-                .and_then(|term| term.began)
-                .map(|term| (age(term.after), age(term.seen))),
+            led_ms: term_start.map(|start| (age(start.after), age(start.seen))),
             unheard_ms: group.last_heard.filter(is_old).map(age),
             unagreed: unagreed.map(|held| (age(held.streak.since), held.reported, held.lacks.clone())),
             removed: group.removals.save(now),
@@ -255,6 +253,9 @@ impl SavedGroup {
         let mut removals = known.map(|known| known.removals.clone()).unwrap_or_default();
         removals.restore(self.removed, at);
         let heard = self.unheard_ms.map_or(at.confirmed, |age| at.ago(age));
+        let term_start =
+            |(after, seen): (u64, u64)| TermStart { after: at.ago(after), seen: at.ago(seen.min(after)) };
+        let began = self.led_ms.map(term_start);
         let mut group = GroupHistory {
             domain: self.domain,
             clusters: self.clusters.into_iter().collect(),
@@ -263,12 +264,7 @@ impl SavedGroup {
             size: self.size.map(|(size, _)| size),
             quorum: self.size.map(|(_, quorum)| quorum),
             rescue: self.rescue,
-            leader_term: self.leader.map(|leader| LeaderTerm {
-                leader: Some(leader),
-                began: self
-                    .led_ms
-                    .map(|(after, seen)| TermStart { after: at.ago(after), seen: at.ago(seen.min(after)) }),
-            }),
+            leader_term: self.leader.map(|leader| LeaderTerm { leader: Some(leader), began }),
             unagreed_removal: self.unagreed.map(|(age, reported, lacks)| {
                 let streak = Streak { since: at.ago(age), until: at.confirmed, epochs: 1 };
                 UnagreedRemoval { streak, reported, lacks }

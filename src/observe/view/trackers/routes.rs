@@ -246,13 +246,8 @@ impl RouteTracker {
 
     pub(super) fn after_gap(&mut self) {
         let Self { were_held, went_stale, closed_at_survivor, .. } = *self;
-        *self = Self {
-            were_held,
-            went_stale,
-            closed_at_survivor,
-            cluster: self.cluster.take(),
-            ..Self::default()
-        };
+        let cluster = self.cluster.take();
+        *self = Self { were_held, went_stale, closed_at_survivor, cluster, ..Self::default() };
     }
 
     pub(super) fn save(&self, fields: &mut TrackerFields) {
