@@ -86,9 +86,8 @@ pub(crate) fn open_itself(path: &Path, options: &mut OpenOptions) -> io::Result<
         let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC).bits();
         std::os::unix::fs::OpenOptionsExt::custom_flags(options, flags.cast_signed());
     }
-    let is_link = || path.symlink_metadata().is_ok_and(|found| found.is_symlink());
     match options.open(path) {
-        Err(_) if is_link() => Err(io::Error::other("it is a symbolic link")),
+        Err(_) if path.is_symlink() => Err(io::Error::other("it is a symbolic link")),
         opened => opened,
     }
 }

@@ -18,6 +18,7 @@ use crate::base::rules::Rules;
 use crate::decide::impact::InventoryOptions;
 use crate::pipeline::Settings;
 use crate::present::status::access;
+use crate::publish::replicated_state::ReplicatedState;
 use crate::publish::system::SystemId;
 use crate::shell::cli::{LifeFlags, PlannedFlags, RuleFlags, values};
 use crate::shell::daemon::{self, RunConfig};
@@ -131,7 +132,7 @@ impl RunArgs {
         };
         let state = match &self.state {
             Some(file) => StateLocation::named(file),
-            None => StateLocation::usual(env, connection, &settings.prefix),
+            None => StateLocation::usual::<ReplicatedState>(env, connection, &settings.prefix, &[]),
         };
         let retired = self.retired.iter().map(|name| Name::new(name.trim())).filter(|name| !name.is_empty());
         Ok(RunConfig {

@@ -2,7 +2,7 @@
 
 use crate::base::text::printable;
 use crate::doctor::{Item, Outcome};
-use crate::shell::files::state_file::{StateLocation, Usable, usable};
+use crate::shell::files::state_file::{StateLocation, usable};
 
 /// Checks the state file, with a timeout in case the disk hangs.
 pub(super) async fn item(location: &StateLocation) -> Item {
@@ -18,13 +18,8 @@ pub(super) async fn item(location: &StateLocation) -> Item {
         return Item::new("state", Outcome::Warning, format!("{shown}: the disk is not responding"))
             .next("choose a file on another disk with --state FILE");
     };
-    let state = match checked {
-        Ok(Usable::New) => "is writable",
-        Ok(Usable::There) => "exists and is writable",
-        Ok(Usable::Held) => "is in use by a running metawatch",
-        Err(failure) => {
-            return Item::new("state", Outcome::Warning, failure.to_string()).next(failure.hint());
-        }
-    };
-    Item::new("state", Outcome::Ok, format!("{shown} {state}"))
+    match checked {
+        Ok(state) => Item::new("state", Outcome::Ok, format!("{shown} {state}")),
+        Err(failure) => Item::new("state", Outcome::Warning, failure.to_string()).next(failure.hint()),
+    }
 }

@@ -25,7 +25,7 @@ use crate::base::name::base62;
 use crate::base::text::{parser_error, printable};
 use crate::forward::SavedForward;
 use crate::publish::replicated_state::ReplicatedState;
-use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};
+use crate::shell::atomic_file::{file_at, open_regular, remove_leftovers, replace};
 use crate::shell::disk;
 use crate::shell::nats::config::{ConnectConfig, Env};
 
@@ -52,32 +52,13 @@ pub(crate) enum StateLocation {
 impl StateLocation {
     /// Returns the default location: a file in the directory that systemd provides (`$STATE_DIRECTORY`), or
     /// else under `$XDG_STATE_HOME` or `~/.local/state`. The file name depends on the servers and the subject
-    /// prefix, so that the state of one system is never mistaken for that of another.
-    pub(crate) fn usual(env: &Env, config: &ConnectConfig, prefix: &str) -> Self {
-        Self::in_default_dir::<ReplicatedState>(env, config, prefix, &[], "state")
-    }
-
-    /// Like [`Self::usual`], for a forwarder. The file name also depends on the names of the receivers.
-    pub(crate) fn usual_of_forward(
+    /// prefix, so that the state of one system is never mistaken for that of another. It also depends on the
+    /// names of a forwarder's `receivers`.
+    pub(crate) fn usual<T: Persistent>(
         env: &Env,
         config: &ConnectConfig,
         prefix: &str,
         receivers: &[&str],
-    ) -> Self {
-        Self::in_default_dir::<SavedForward>(env, config, prefix, receivers, "forward")
-    }
-
-    /// Returns the location that the user chose: a file, or `none`.
-    pub(crate) fn named(path: &Path) -> Self {
-        if path.as_os_str() == "none" { Self::Nowhere } else { Self::In(path.to_owned()) }
-    }
-
-    fn in_default_dir<T: Persistent>(
-        env: &Env,
-        config: &ConnectConfig,
-        prefix: &str,
-        receivers: &[&str],
-        ending: &str,
     ) -> Self {
         let given = env.variable("STATE_DIRECTORY").and_then(|list| list.split(':').next());
         let own = || {
@@ -91,7 +72,12 @@ impl StateLocation {
             return Self::Nowhere;
         };
         let which = file_stem(&urls(config), config, prefix, receivers);
-        Self::IfPossible(dir.join(format!("{which}.{ending}")))
+        Self::IfPossible(dir.join(format!("{which}.{}", T::OF.unwrap_or("state"))))
+    }
+
+    /// Returns the location that the user chose: a file, or `none`.
+    pub(crate) fn named(path: &Path) -> Self {
+        if path.as_os_str() == "none" { Self::Nowhere } else { Self::In(path.to_owned()) }
     }
 }
 
@@ -113,7 +99,7 @@ fn file_stem(servers: &[String], config: &ConnectConfig, prefix: &str, receivers
 
 /// The content of a state file.
 pub(crate) trait Persistent: Serialize + DeserializeOwned + Send + 'static {
-    /// The command that the file belongs to; `None` for a watcher.
+    /// The command that the file belongs to, which is also the extension of the default file; `None` for a watcher.
     const OF: Option<&'static str>;
     /// The end of the log message about running without a state file. It follows the word "so", and explains
     /// the consequence.
@@ -145,17 +131,25 @@ struct Header {
     sha256: String,
 }
 
-/// Why a state file can't be read. `why` is worded to follow "the state file" in a message.
-#[derive(Debug, PartialEq, Eq)]
-struct Unreadable {
-    why: String,
-    /// Whether the file belongs to another metawatch command, in which case it must not be moved aside.
-    is_from_other_command: bool,
+/// Why a state file can't be read, worded to follow "the state file" in a message.
+#[derive(Debug, thiserror::Error)]
+enum Unreadable {
+    /// The file belongs to this other metawatch command, so it must not be moved aside.
+    #[error("belongs to metawatch {}", printable(.0))]
+    OfCommand(String),
+    #[error("{0}")]
+    Invalid(String),
 }
 
-impl From<String> for Unreadable {
-    fn from(why: String) -> Self {
-        Self { why, is_from_other_command: false }
+impl Unreadable {
+    fn failure(&self, path: &Path) -> Failure {
+        let hint = match self {
+            Self::OfCommand(_) => "give each command its own --state FILE",
+            Self::Invalid(_) => {
+                "check what wrote the file. `metawatch run` would move it aside and start without it"
+            }
+        };
+        Failure::new(FailureKind::Io, format!("the state file {} {self}", path.display()), hint)
     }
 }
 
@@ -313,7 +307,7 @@ fn claim<T: Persistent>(path: &Path) -> Result<(File, Option<T>), ClaimError> {
     if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
         fs::create_dir_all(dir).map_err(failed)?;
     }
-    let lock = open_regular(&path.with_added_extension("lock"), &mut options()).map_err(failed)?;
+    let lock = open_lock(path).map_err(failed)?;
     match try_lock(&lock) {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
@@ -327,16 +321,9 @@ fn claim<T: Persistent>(path: &Path) -> Result<(File, Option<T>), ClaimError> {
     }
     let held = match read(path) {
         Ok(held) => held,
-        Err(Unreadable { why, is_from_other_command: true }) => {
-            return Err(ClaimError::Mistake(other_command_error(path, &why)));
-        }
-        Err(Unreadable { why, .. }) => {
-            let aside = set_aside(path).map_err(failed)?;
-            tracing::error!(
-                file = %path.display(),
-                kept_as = %aside.display(),
-                "the state file {why}. It has been moved aside, and {}", T::SET_ASIDE
-            );
+        Err(why @ Unreadable::OfCommand(_)) => return Err(ClaimError::Mistake(why.failure(path))),
+        Err(Unreadable::Invalid(why)) => {
+            set_aside::<T>(path, &why).map_err(failed)?;
             None
         }
     };
@@ -348,12 +335,8 @@ fn claim<T: Persistent>(path: &Path) -> Result<(File, Option<T>), ClaimError> {
 fn claim_late<T: Persistent>(path: &Path, is_unread: bool) -> Result<File, ClaimError> {
     let (lock, held) = claim::<T>(path)?;
     if is_unread && held.is_some() {
-        let aside = set_aside(path).map_err(|error| ClaimError::Disk(reason(&error)))?;
-        tracing::error!(
-            file = %path.display(),
-            kept_as = %aside.display(),
-            "the state file couldn't be read at startup. It has been moved aside, and {}", T::SET_ASIDE
-        );
+        set_aside::<T>(path, "couldn't be read at startup")
+            .map_err(|error| ClaimError::Disk(reason(&error)))?;
     }
     Ok(lock)
 }
@@ -372,43 +355,22 @@ impl<T> StateWriter<T> {
     }
 }
 
-/// What [`usable`] found at the path of a state file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Usable {
-    /// There is no file yet, and one can be written.
-    New,
-    /// There is a file that can be read and replaced.
-    There,
-    /// A running metawatch uses the file.
-    Held,
-}
-
-/// Checks whether a watcher could use this file, without keeping a lock or leaving any change behind.
-pub(crate) fn usable(path: &Path) -> Result<Usable, Failure> {
+/// Checks whether a watcher could use this file, without keeping a lock or leaving any change behind. Returns
+/// what was found, worded to follow the path.
+pub(crate) fn usable(path: &Path) -> Result<&'static str, Failure> {
     check_kind(path)?;
     if let Ok(lock) = open_regular(&path.with_added_extension("lock"), OpenOptions::new().read(true))
         && let Err(TryLockError::WouldBlock) = lock.try_lock_shared()
     {
-        return Ok(Usable::Held);
+        return Ok("is in use by a running metawatch");
     }
     let mut dirs =
         path.ancestors().skip(1).map(|dir| if dir == Path::new("") { Path::new(".") } else { dir });
     let there = dirs.find(|dir| dir.exists()).unwrap_or(Path::new("."));
     let trial = tempfile::Builder::new().prefix(".metawatch-").tempfile_in(there);
     drop(trial.map_err(|error| cannot_use(path, &format!("{}: {}", there.display(), reason(&error))))?);
-    match read::<ReplicatedState>(path) {
-        Ok(None) => Ok(Usable::New),
-        Ok(Some(_)) => Ok(Usable::There),
-        Err(Unreadable { why, is_from_other_command: true }) => Err(other_command_error(path, &why)),
-        Err(Unreadable { why, .. }) => {
-            let message = format!("the state file {} {why}", path.display());
-            Err(Failure::new(
-                FailureKind::Io,
-                message,
-                "check what wrote the file. `metawatch run` would move it aside and start without it",
-            ))
-        }
-    }
+    let held = read::<ReplicatedState>(path).map_err(|why| why.failure(path))?;
+    Ok(if held.is_some() { "exists and is writable" } else { "is writable" })
 }
 
 fn try_lock(lock: &File) -> Result<(), TryLockError> {
@@ -427,31 +389,19 @@ fn cannot_use(path: &Path, why: &str) -> Failure {
     Failure::new(FailureKind::Io, message, hint)
 }
 
-fn other_command_error(path: &Path, why: &str) -> Failure {
-    let message = format!("the state file {} {why}", path.display());
-    Failure::new(FailureKind::Io, message, "give each command its own --state FILE")
-}
-
 /// Fails if the path exists and is not a regular file.
 fn check_kind(path: &Path) -> Result<(), Failure> {
-    if path.file_name().is_none() {
-        return Err(cannot_use(path, "the path has no file name"));
-    }
-    match path.symlink_metadata() {
-        Ok(found) if found.is_symlink() => Err(cannot_use(path, "it is a symbolic link")),
-        Ok(found) if found.is_dir() => Err(cannot_use(path, "it is a directory")),
-        Ok(found) if !found.is_file() => Err(cannot_use(path, "it is not a regular file")),
-        Ok(_) | Err(_) => Ok(()),
-    }
+    let file = if path.is_symlink() { Err("it is a symbolic link") } else { file_at(path) };
+    file.map(drop).map_err(|why| cannot_use(path, why))
 }
 
-/// Returns the options for opening or creating the lock file.
-fn options() -> OpenOptions {
+/// Opens or creates the lock file of the state file `path`, without locking it.
+fn open_lock(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.create(true).write(true).truncate(false);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options
+    open_regular(&path.with_added_extension("lock"), &mut options)
 }
 
 fn encode<T: Persistent>(state: &T) -> serde_json::Result<Vec<u8>> {
@@ -478,41 +428,43 @@ fn read<T: Persistent>(path: &Path) -> Result<Option<T>, Unreadable> {
     match file.and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes)) {
         Ok(_) => decode(&bytes).map(Some),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(format!("cannot be read ({})", reason(&error)).into()),
+        Err(error) => Err(Unreadable::Invalid(format!("cannot be read ({})", reason(&error)))),
     }
 }
 
 fn decode<T: Persistent>(bytes: &[u8]) -> Result<T, Unreadable> {
-    let foreign = || "was not written by metawatch".to_owned();
+    let foreign = || Unreadable::Invalid("was not written by metawatch".to_owned());
     let at = bytes.iter().position(|byte| *byte == b'\n').ok_or_else(foreign)?;
     let (line, body) = (&bytes[..at], bytes[at + 1..].trim_ascii_end());
     let header: Header = serde_json::from_slice(line).map_err(|_| foreign())?;
     if header.metawatch_state != VERSION {
         let version = header.metawatch_state;
-        return Err(
-            format!("has version {version}, but this metawatch supports only version {VERSION}").into()
-        );
+        let why = format!("has version {version}, but this metawatch supports only version {VERSION}");
+        return Err(Unreadable::Invalid(why));
     }
     if header.of.as_deref() != T::OF {
-        let whose = header.of.unwrap_or_else(|| "run".to_owned());
-        return Err(Unreadable {
-            why: format!("belongs to metawatch {}", printable(&whose)),
-            is_from_other_command: true,
-        });
+        return Err(Unreadable::OfCommand(header.of.unwrap_or_else(|| "run".to_owned())));
     }
     if header.sha256 != checksum(body) {
-        return Err("is damaged (its checksum does not match)".to_owned().into());
+        return Err(Unreadable::Invalid("is damaged (its checksum does not match)".to_owned()));
     }
-    serde_json::from_slice(body).map_err(|error| format!("cannot be parsed ({})", parser_error(error)).into())
+    serde_json::from_slice(body)
+        .map_err(|error| Unreadable::Invalid(format!("cannot be parsed ({})", parser_error(error))))
 }
 
-/// Renames the file to the first unused `FILE.set-aside-N`.
-fn set_aside(path: &Path) -> io::Result<PathBuf> {
+/// Renames the file to the first unused `FILE.set-aside-N`, and logs `why`, which follows "the state file".
+fn set_aside<T: Persistent>(path: &Path, why: &str) -> io::Result<()> {
     for number in 1..=100 {
         let aside = path.with_added_extension(format!("set-aside-{number}"));
         if !aside.exists() {
             fs::rename(path, &aside)?;
-            return Ok(aside);
+            tracing::error!(
+                file = %path.display(),
+                kept_as = %aside.display(),
+                "the state file {why}. It has been moved aside, and {}",
+                T::SET_ASIDE
+            );
+            return Ok(());
         }
     }
     Err(io::Error::other("there are already 100 *.set-aside-* files next to it, which must be removed first"))

@@ -122,7 +122,7 @@ pub(super) fn default_location(
 ) -> StateLocation {
     let names: Vec<&str> = receivers.iter().map(|(_, name)| name.as_str()).collect();
     let alertmanagers = receivers.iter().take_while(|(kind, _)| *kind == ReceiverKind::Alertmanager).count();
-    let location = StateLocation::usual_of_forward(env, connection, prefix, &names);
+    let location = StateLocation::usual::<SavedForward>(env, connection, prefix, &names);
     // `forward` has no `--system` flag, but the packaged systemd units give it the watcher's environment,
     // which includes the system name.
     let (system, own) = (env.variable("METAWATCH_SYSTEM").map(str::to_owned), location.clone());

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Persistent, StateLocation, file_stem, options, read, try_lock, urls};
+use super::{Persistent, StateLocation, file_stem, open_lock, read, try_lock, urls};
 use crate::base::failure::reason;
 use crate::forward::SavedForward;
 use crate::publish::replicated_state::ReplicatedState;
@@ -114,9 +114,7 @@ fn has_stem(path: &Path, stem: &str) -> bool {
 }
 
 fn lock(path: &Path) -> Option<File> {
-    open_regular(&path.with_added_extension("lock"), &mut options())
-        .ok()
-        .filter(|lock| try_lock(lock).is_ok())
+    open_lock(path).ok().filter(|lock| try_lock(lock).is_ok())
 }
 
 fn given_servers(path: &Path) -> Option<Vec<String>> {

@@ -101,7 +101,7 @@ fn invalid_file_is_moved_aside() {
         (b"{}\n{}\n", "was not written by metawatch"),
     ];
     for (number, (bytes, why)) in (1..).zip(bad) {
-        assert!(decode::<ReplicatedState>(bytes).unwrap_err().why.contains(why), "{why}");
+        assert!(decode::<ReplicatedState>(bytes).unwrap_err().to_string().contains(why), "{why}");
         fs::write(&path, bytes).unwrap();
         let (state, held) = open(&StateLocation::In(path.clone()));
         assert_eq!(held, None, "{why}");
@@ -168,7 +168,12 @@ fn default_state_dir_comes_from_environment() {
         ConnectConfig::resolve(&flags, &Env::new([("HOME", "/h")])).unwrap()
     };
     let usual = |variables: &[(&'static str, &'static str)], server: &str| {
-        StateLocation::usual(&Env::new(variables.iter().copied()), &config(server), "metawatch")
+        StateLocation::usual::<ReplicatedState>(
+            &Env::new(variables.iter().copied()),
+            &config(server),
+            "metawatch",
+            &[],
+        )
     };
     let dir = |location: &StateLocation| match location {
         StateLocation::IfPossible(path) => path.parent().unwrap().display().to_string(),
@@ -227,10 +232,10 @@ fn write_previous_run(location: &StateLocation, state: &impl Persistent) {
 fn watcher_keeps_state_file_if_server_list_changes() {
     let dir = tempfile::tempdir().unwrap();
     let env = Env::new([("STATE_DIRECTORY", dir.path().to_str().unwrap())]);
-    let first = StateLocation::usual(&env, &with_servers("a,b"), "m");
+    let first = StateLocation::usual::<ReplicatedState>(&env, &with_servers("a,b"), "m", &[]);
     write_previous_run(&first, &ReplicatedState { system: Some("prod".to_owned()), ..saved_state() });
     let inherits = |config: ConnectConfig, prefix: &str, system: &str| {
-        let location = StateLocation::usual(&env, &config, prefix);
+        let location = StateLocation::usual::<ReplicatedState>(&env, &config, prefix, &[]);
         location.inherit(&config, prefix, system);
         path_of(&location).exists()
     };
@@ -261,10 +266,10 @@ fn forwarder_adopts_old_state_file_of_same_system() {
         let dir = tempfile::tempdir().unwrap();
         let env = Env::new([("STATE_DIRECTORY", dir.path().to_str().unwrap())]);
         write_previous_run(
-            &StateLocation::usual_of_forward(&env, &with_servers("a,b"), "m", &["hook"]),
+            &StateLocation::usual::<SavedForward>(&env, &with_servers("a,b"), "m", &["hook"]),
             &saved,
         );
-        let location = StateLocation::usual_of_forward(&env, &with_servers(servers), "m", &[receiver]);
+        let location = StateLocation::usual::<SavedForward>(&env, &with_servers(servers), "m", &[receiver]);
         location.inherit_for_forwarder(&with_servers(servers), "m", system, &[receiver], 0);
         assert_eq!(path_of(&location).exists(), inherits, "{servers} {system:?} {receiver}");
     }
