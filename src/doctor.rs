@@ -18,8 +18,11 @@ pub(crate) mod text;
 pub(crate) mod user_info;
 pub(crate) mod watchers;
 
+use std::fmt::Display;
+
 use serde::Serialize;
 
+use crate::base::failure::Failure;
 use failure_cost::FailureCost;
 
 /// The result of a check.
@@ -93,6 +96,16 @@ impl Connection {
             Self::Watching => "",
             Self::Alerts => "for alerts: ",
         }
+    }
+
+    /// Creates a report item about this connection.
+    pub(crate) fn item(self, outcome: Outcome, text: impl Display) -> Item {
+        Item::new("connection", outcome, format!("{}{text}", self.label()))
+    }
+
+    /// Reports a failure to connect.
+    pub(crate) fn failed(self, failure: &Failure) -> Item {
+        self.item(Outcome::Failed, failure).next(failure.hint())
     }
 }
 

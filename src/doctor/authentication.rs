@@ -1,6 +1,7 @@
 //! Reports whether each configured server accepts the credentials.
 
 use super::{Connection, Item, Outcome};
+use crate::base::failure::{Failure, FailureKind};
 
 /// The result of authenticating at one address.
 pub(crate) enum AuthResult {
@@ -10,43 +11,34 @@ pub(crate) enum AuthResult {
     OtherAccount {
         address: String,
     },
-    /// The server rejected the credentials, or the TLS handshake failed.
-    Rejected {
-        reason: String,
-        hint: String,
-    },
-    Unreachable {
-        reason: String,
-    },
+    /// The server is unreachable, it rejected the credentials, or the TLS handshake failed.
+    Failed(Failure),
 }
 
 /// Reports the authentication problems of one configured server. `results` has an entry for each address that
 /// its host name resolves to.
 pub(crate) fn judge(connection: Connection, results: &[AuthResult]) -> Vec<Item> {
-    let item = |outcome, text: &str| Item::new("connection", outcome, connection.label().to_owned() + text);
     let (mut items, mut unreachable) = (Vec::new(), Vec::new());
     for result in results {
         match result {
             AuthResult::Accepted => {}
-            AuthResult::OtherAccount { address } => items.push(
-                item(
-                    Outcome::Failed,
-                    &format!("{address} accepts the credentials, but not for the system account"),
-                )
-                .next("add the user to that server too (see \"Permissions\" in the manual)"),
-            ),
-            AuthResult::Rejected { reason, hint } => items.push(item(Outcome::Failed, reason).next(hint)),
-            AuthResult::Unreachable { reason } => unreachable.push(reason.as_str()),
+            AuthResult::OtherAccount { address } => {
+                let text = format!("{address} accepts the credentials, but not for the system account");
+                let next = "add the user to that server too (see \"Permissions\" in the manual)";
+                items.push(connection.item(Outcome::Failed, text).next(next));
+            }
+            AuthResult::Failed(failure) if failure.kind() == FailureKind::Unreachable => {
+                unreachable.push(failure.to_string())
+            }
+            AuthResult::Failed(failure) => items.push(connection.failed(failure)),
         }
     }
     // Report the server as unreachable only if all its addresses are, because a host name often has an unused
     // IPv6 address. The item is only a note, because a server that is down isn't a configuration error.
     if unreachable.len() == results.len() {
         let text = format!("the credentials could not be tested on every server: {}", unreachable.join("; "));
-        items.push(
-            item(Outcome::Note, &text)
-                .next("check that address, or run doctor again when the server is back"),
-        );
+        let next = "check that address, or run doctor again when the server is back";
+        items.push(connection.item(Outcome::Note, text).next(next));
     }
     items
 }

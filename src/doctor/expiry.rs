@@ -36,8 +36,9 @@ fn date(second: u64) -> String {
 
 /// Reports when a JWT expires. The server has already accepted it.
 pub(crate) fn judge(connection: Connection, expiry: JwtExpiry, now: Stamp) -> Item {
-    let item = |outcome, text: &str| Item::new("connection", outcome, connection.label().to_owned() + text);
-    let JwtExpiry::At(second) = expiry else { return item(Outcome::Ok, "the user JWT does not expire") };
+    let JwtExpiry::At(second) = expiry else {
+        return connection.item(Outcome::Ok, "the user JWT does not expire");
+    };
     // The server accepted the JWT, but it can still look expired if our clock is ahead. Treat that as no time
     // left.
     let left = time_left(second, now).unwrap_or_default();
@@ -47,9 +48,9 @@ pub(crate) fn judge(connection: Connection, expiry: JwtExpiry, now: Stamp) -> It
     };
     let text = format!("the user JWT expires in {span}, at {}", date(second));
     if left > WARN_WITHIN {
-        return item(Outcome::Ok, &text);
+        return connection.item(Outcome::Ok, &text);
     }
-    item(Outcome::Warning, &text).next(
+    connection.item(Outcome::Warning, &text).next(
         "extend it with nsc edit user --expiry, then replace the credentials file with the output of \
          nsc generate creds. metawatch rereads the file when it reconnects, but the systemd units need a restart",
     )

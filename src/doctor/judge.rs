@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::{Connection, Grant, Item, Outcome};
+use super::{Grant, Item, Outcome};
 use crate::base::stamp::{human_duration, parse_wall_ns};
 use crate::base::text::{join_some, printable};
 use crate::decide::advice::note_without_a_group;
@@ -21,20 +21,6 @@ use crate::publish::event::{self, GROUPS_NAMED_MAX};
 
 /// If clocks differ by more than this, times in alerts and in server logs are hard to compare.
 const CLOCK_MAX: Duration = Duration::from_secs(1);
-
-/// Reports an established connection.
-pub(crate) fn connected(
-    connection: Connection,
-    server: &str,
-    address: &str,
-    version: &str,
-    tls: bool,
-) -> Item {
-    let which = connection.label();
-    let tls = if tls { "with TLS" } else { "no TLS" };
-    let text = format!("{which}{} at {address}, version {}, {tls}", printable(server), printable(version));
-    Item::new("connection", Outcome::Ok, text)
-}
 
 /// What is known about the account of the polling connection.
 #[derive(Clone, Copy, Debug, Default)]

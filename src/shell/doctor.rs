@@ -19,6 +19,7 @@ use futures_util::FutureExt;
 
 use crate::base::failure::Failure;
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 use crate::decide::diagnosis::{HEALTH_ENABLED, Question};
 use crate::decide::stop_gate::{self, KnownGaps};
 use crate::decide::watcher_report::WatcherResponse;
@@ -92,10 +93,7 @@ pub(crate) async fn examine_users(
         None if visibility == Visibility::WrongAccount => {}
         None => examination.alerts(config, &mut watching, info.as_ref()).await,
         Some(own) => match connect(own, Retry::Once).await {
-            Err(failure) => {
-                let text = format!("for alerts: {failure}");
-                (examination.emit)(Item::new("connection", Outcome::Failed, text).next(failure.hint()));
-            }
+            Err(failure) => (examination.emit)(Connection::Alerts.failed(&failure)),
             Ok(nats) => {
                 examination.connected(own, &nats).await;
                 subscriptions.subscribe_to_heartbeats(&nats.client, prefix).await;
@@ -190,8 +188,9 @@ impl Examination<'_> {
         let address = nats.failover_handle().address();
         let tls = info.tls_required || address.as_ref().is_some_and(|address| config.requires_tls(address));
         let address = address.as_ref().map_or("", ServerAddr::as_url_str);
-        let item = judge::connected(connection, &info.server_name, address, &info.version, tls);
-        (self.emit)(item);
+        let (server, version) = (printable(&info.server_name), printable(&info.version));
+        let tls = if tls { "with TLS" } else { "no TLS" };
+        (self.emit)(connection.item(Outcome::Ok, format!("{server} at {address}, version {version}, {tls}")));
         if let Some(expiry) = jwt_expiry(&config.auth).await {
             (self.emit)(expiry::judge(connection, expiry, Clock::new().now()));
         }

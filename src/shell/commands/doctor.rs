@@ -56,7 +56,7 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
     // If the connection fails, that failure is the only result.
     let examined = block_on(doctor::examine_users(&config, &watcher, &mut emit));
     if let Err(failure) = &examined {
-        emit(Item::new("connection", Outcome::Failed, failure.to_string()).next(failure.hint()));
+        emit(Connection::Watching.failed(failure));
     }
     if let (true, Ok(examined)) = (args.test_alert, &examined) {
         let system = examined.system.clone().or_else(|| watcher.system.as_ref().map(ToString::to_string));

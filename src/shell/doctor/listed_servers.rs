@@ -7,7 +7,6 @@ use async_nats::ServerAddr;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use crate::base::failure::FailureKind;
 use crate::doctor::authentication::{self, AuthResult};
 use crate::doctor::{Connection, Item};
 use crate::shell::nats::config::ConnectConfig;
@@ -48,12 +47,7 @@ async fn authenticate(
     let config = ConnectConfig { servers: vec![server.clone()], preferred: None, ..config.clone() };
     let nats = match connect(&config, Retry::Once).await {
         Ok(nats) => nats,
-        Err(failure) if failure.kind() == FailureKind::Unreachable => {
-            return AuthResult::Unreachable { reason: failure.to_string() };
-        }
-        Err(failure) => {
-            return AuthResult::Rejected { reason: failure.to_string(), hint: failure.hint().to_owned() };
-        }
+        Err(failure) => return AuthResult::Failed(failure),
     };
     if expects_system_account && nats.failover_handle().is_in_system_account().await == Some(false) {
         AuthResult::OtherAccount { address: server.as_url_str().to_owned() }
