@@ -36,16 +36,22 @@ enum WatcherProblem {
     Unfit,
 }
 
+/// Returns the sender's name, unescaped, if an election message uses another protocol version.
+pub(crate) fn incompatible_sender(payload: &[u8]) -> Option<String> {
+    #[derive(Deserialize)]
+    struct MessageHeader {
+        v: u32,
+        name: String,
+        #[serde(rename = "instance")]
+        _instance: String,
+    }
+    let header = serde_json::from_slice::<MessageHeader>(payload).ok()?;
+    (header.v != MESSAGE_VERSION).then_some(header.name)
+}
+
 impl Watchers {
     /// Records a watcher's name, role and problems from one of its election messages.
     pub(crate) fn message(&mut self, payload: &[u8]) {
-        #[derive(Deserialize)]
-        struct MessageHeader {
-            v: u32,
-            name: String,
-            #[serde(rename = "instance")]
-            _instance: String,
-        }
         if payload.len() > BYTES_MAX {
             return;
         }
@@ -70,10 +76,8 @@ impl Watchers {
                 }
             }
             Ok(_) | Err(_) => {
-                let header = serde_json::from_slice::<MessageHeader>(payload).ok();
-                let incompatible = header
-                    .filter(|header| header.v != MESSAGE_VERSION && self.incompatible.len() < WATCHERS_MAX);
-                self.incompatible.extend(incompatible.map(|header| header.name));
+                let has_room = self.incompatible.len() < WATCHERS_MAX;
+                self.incompatible.extend(incompatible_sender(payload).filter(|_| has_room));
             }
         }
     }

@@ -27,10 +27,11 @@ use crate::base::extended::Extended;
 use crate::base::name::elided;
 use crate::base::subject::subject_token;
 use crate::base::text::printable;
+use crate::doctor::watchers::incompatible_sender;
 use crate::publish::replicated_state::NAME_MAX;
 use crate::shell::clock::Clock;
 use crate::watcher::daemon::Wake;
-use crate::watcher::election::{Audience, MESSAGE_VERSION, PeerMessage};
+use crate::watcher::election::{Audience, PeerMessage};
 pub(crate) use roster::Roster;
 use roster::RosterFields;
 
@@ -306,15 +307,7 @@ impl PeerReceiver {
 
 /// Returns the sender's name if the message uses another protocol version.
 fn other_version(payload: &[u8]) -> Option<String> {
-    #[derive(Deserialize)]
-    struct MessageHeader {
-        v: u32,
-        name: String,
-        #[serde(rename = "instance")]
-        _instance: String,
-    }
-    let header = serde_json::from_slice::<MessageHeader>(payload).ok()?;
-    (header.v != MESSAGE_VERSION).then(|| printable(&header.name).into_owned())
+    incompatible_sender(payload).map(|name| printable(&name).into_owned())
 }
 
 /// Sends messages to the other watchers.
@@ -403,6 +396,7 @@ fn bounded_server_name(name: String) -> String {
 mod tests {
     use super::*;
     use crate::shell::nats::fake_server;
+    use crate::watcher::election::MESSAGE_VERSION;
 
     /// Returns one chunk of a replicated state that has three chunks.
     fn part(index: usize) -> PeerMessage {
