@@ -34,7 +34,7 @@ use crate::shell::nats::connect::{FailoverHandle, Retry, connect_subscriber};
 use crate::shell::nats::listen::wait_until;
 use crate::shell::service_manager::StatusLine;
 pub(crate) use args::ForwardArgs;
-use ping::{PingService, Pinger};
+use ping::Pinger;
 use receiver::{HttpReceiver, PostResult};
 use saver::Saver;
 use setup::receivers;
@@ -55,7 +55,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     tokio::pin!(shutdown);
     let receivers = receivers(args, env)?;
-    let ping_service = PingService::from_args(args, env)?;
+    let ping_service = ping::service(args, env)?;
     let runbook_url = runbook_url::parse(args.runbook_url.as_ref())?;
     let clock = Clock::new();
     let usual = || saver::default_location(env, connection, &args.prefix, &names(&receivers));
@@ -94,7 +94,7 @@ pub(crate) async fn run(
     link.spawn(warn_outside_system_account);
     let mut subscriptions = Subscriptions::open(link, &args.prefix).await?;
     for receiver in &driver.receivers {
-        tracing::info!(subject = alerts_on, server, "forwarding to {}", receiver.name);
+        tracing::info!(subject = alerts_on, server, "forwarding to {}", receiver.endpoint.name);
     }
     loop {
         let input = tokio::select! {
@@ -127,15 +127,14 @@ async fn warn_outside_system_account(link: FailoverHandle) {
     }
 }
 
-/// Posts a test alert to every receiver. Returns each receiver's name, its response, and the start of the
-/// response body if the post failed.
-pub(crate) async fn test(
-    args: &ForwardArgs,
-    env: &Env,
-) -> Result<Vec<(String, HttpResponse, String)>, Failure> {
+/// The name of a receiver or of the ping service, and why it didn't accept a test, if so.
+pub(crate) type TestResult = (String, Option<String>);
+
+/// Posts a test alert to every receiver.
+pub(crate) async fn test(args: &ForwardArgs, env: &Env) -> Result<Vec<TestResult>, Failure> {
     let receivers = receivers(args, env)?;
     // Validate `--ping-url` before sending anything, because the test alert pages real people.
-    PingService::from_args(args, env)?;
+    ping::service(args, env)?;
     let now = Clock::new().now();
     let mut forward = forwarder(&receivers, args, runbook_url::parse(args.runbook_url.as_ref())?, now);
     forward.test(now).iter().for_each(log);
@@ -143,33 +142,28 @@ pub(crate) async fn test(
     while let Some(post) = forward.poll_post(now) {
         let Some(receiver) = receivers.get(post.receiver) else { continue };
         let result = receiver.post(&post, forward.is_already_over(post.receiver), now).await;
-        let answer = if result.answer.meaning() == Meaning::Taken && !result.has_response() {
-            HttpResponse::None("its template renders nothing for a test alert".to_owned())
+        let is_taken = result.answer.meaning() == Meaning::Taken;
+        let refusal = if is_taken && result.has_response() {
+            None
         } else {
-            result.answer.clone()
+            let empty = HttpResponse::None("its template renders nothing for a test alert".to_owned());
+            let (why, _) = if is_taken { &empty } else { &result.answer }.in_words();
+            let body = receiver.explanation(result).await;
+            Some(if body.is_empty() { why } else { format!("{why}. Response: {body}") })
         };
-        let explanation = if answer.meaning() == Meaning::Taken {
-            String::new()
-        } else {
-            receiver.explanation(result).await
-        };
-        answers.push((receiver.name.clone(), answer, explanation));
+        answers.push((receiver.endpoint.name.clone(), refusal));
     }
     Ok(answers)
 }
 
-/// Calls `--ping-url` once. Returns the service's name and, if the ping failed, the error. Returns `None` if
-/// the flag isn't set.
-pub(crate) async fn test_ping(
-    args: &ForwardArgs,
-    env: &Env,
-) -> Result<Option<(String, Option<String>)>, Failure> {
-    let Some(service) = PingService::from_args(args, env)? else { return Ok(None) };
-    Ok(Some((service.name.clone(), service.ping().await.err())))
+/// Calls `--ping-url` once. Returns `None` if the flag isn't set.
+pub(crate) async fn test_ping(args: &ForwardArgs, env: &Env) -> Result<Option<TestResult>, Failure> {
+    let Some(service) = ping::service(args, env)? else { return Ok(None) };
+    Ok(Some((service.name.clone(), ping::send(service).await.err())))
 }
 
 fn names(receivers: &[HttpReceiver]) -> Vec<(ReceiverKind, String)> {
-    receivers.iter().map(|receiver| (receiver.format.kind(), receiver.name.clone())).collect()
+    receivers.iter().map(|receiver| (receiver.format.kind(), receiver.endpoint.name.clone())).collect()
 }
 
 fn forwarder(
@@ -207,7 +201,7 @@ struct Driver {
 impl Driver {
     /// Returns the status line for systemd.
     fn status(&self, link: ConnectionStatus) -> String {
-        let names = self.receivers.iter().map(|receiver| receiver.name.clone());
+        let names = self.receivers.iter().map(|receiver| receiver.endpoint.name.clone());
         match link {
             ConnectionStatus::Up => format!("forwarding to {}", join_some(names)),
             ConnectionStatus::Lost | ConnectionStatus::NeverConnected => {

@@ -1,9 +1,7 @@
 //! Calls `--ping-url` when [`PingSchedule`] says so, in a task of its own so that no notification waits for
 //! it.
 
-use reqwest::Client;
 use tokio::task::JoinSet;
-use url::Url;
 
 use super::args::ForwardArgs;
 use super::receiver::{Endpoint, describe_error, read_beginning, tls_config};
@@ -14,43 +12,31 @@ use crate::forward::ping::{PingSchedule, outcome};
 use crate::shell::daemon::log;
 use crate::shell::nats::config::Env;
 
-/// The dead man's switch at `--ping-url`: an external service that pages when the forwarder stops calling it.
-#[derive(Clone)]
-pub(super) struct PingService {
-    /// The service's name in log messages. It omits the URL's path and query, which are secret.
-    pub(super) name: String,
-    url: Url,
-    client: Client,
+/// Returns the dead man's switch at `--ping-url`, if that is set: an external service that pages when the forwarder
+/// stops calling it.
+pub(super) fn service(args: &ForwardArgs, env: &Env) -> Result<Option<Endpoint>, Failure> {
+    let Some(given) = &args.ping_url else { return Ok(None) };
+    let tls = tls_config(args.receiver_tlsca.as_deref())?;
+    let credentials_hint = "use a URL that has its token in the path or the query, such as ?apiKey=KEY";
+    Endpoint::parse("--ping-url", "ping service", given, credentials_hint, &tls, env).map(Some)
 }
 
-impl PingService {
-    /// Creates the client for the dead man's switch, or returns `None` if `--ping-url` isn't set.
-    pub(super) fn from_args(args: &ForwardArgs, env: &Env) -> Result<Option<Self>, Failure> {
-        let Some(given) = &args.ping_url else { return Ok(None) };
-        let tls = tls_config(args.receiver_tlsca.as_deref())?;
-        let credentials_hint = "use a URL that has its token in the path or the query, such as ?apiKey=KEY";
-        let Endpoint { origin, url, client } =
-            Endpoint::parse("--ping-url", given, credentials_hint, &tls, env)?;
-        Ok(Some(Self { name: format!("ping service {origin}"), url, client }))
-    }
-
-    /// Sends one ping. It is a GET, because older versions of Uptime Kuma accept nothing else.
-    /// healthchecks.io, Dead Man's Snitch, Opsgenie and Grafana IRM accept GET too.
-    pub(super) async fn ping(self) -> Result<(), String> {
-        let response = self.client.get(self.url).send().await.map_err(describe_error)?;
-        outcome(response.status().as_u16(), &read_beginning(response).await)
-    }
+/// Sends one ping. It is a GET, because older versions of Uptime Kuma accept nothing else.
+/// healthchecks.io, Dead Man's Snitch, Opsgenie and Grafana IRM accept GET too.
+pub(super) async fn send(service: Endpoint) -> Result<(), String> {
+    let response = service.client.get(service.url).send().await.map_err(describe_error)?;
+    outcome(response.status().as_u16(), &read_beginning(response).await)
 }
 
 /// Calls the dead man's switch periodically while the forwarder runs.
 pub(super) struct Pinger {
-    service: PingService,
+    service: Endpoint,
     schedule: PingSchedule,
     in_flight: JoinSet<Result<(), String>>,
 }
 
 impl Pinger {
-    pub(super) fn new(service: PingService, now: Stamp) -> Self {
+    pub(super) fn new(service: Endpoint, now: Stamp) -> Self {
         tracing::info!("calling {} once a minute", service.name);
         Self { schedule: PingSchedule::new(service.name.clone(), now), service, in_flight: JoinSet::new() }
     }
@@ -60,7 +46,7 @@ impl Pinger {
         let (is_due, line) = self.schedule.poll(forward, now);
         line.iter().for_each(log);
         if is_due {
-            self.in_flight.spawn(self.service.clone().ping());
+            self.in_flight.spawn(send(self.service.clone()));
         }
         self.schedule.next_wake(now)
     }

@@ -35,19 +35,17 @@ const ALERTS_PATH: &str = "/api/v2/alerts";
 
 #[derive(Clone)]
 pub(super) struct HttpReceiver {
-    /// The name for log messages. It contains neither the path nor credentials, because both may be secrets.
-    pub(super) name: String,
+    pub(super) endpoint: Endpoint,
     pub(super) format: BodyFormat,
-    url: Url,
-    client: Client,
     headers: Vec<Header>,
     env: Env,
 }
 
 /// An HTTP URL, and a client for it.
+#[derive(Clone)]
 pub(super) struct Endpoint {
-    /// The scheme, host and port as they were written. Unlike the rest of the URL, they may be logged.
-    pub(super) origin: String,
+    /// The name for log messages. It contains no path, query or credentials, because they may be secrets.
+    pub(super) name: String,
     pub(super) url: Url,
     pub(super) client: Client,
 }
@@ -111,9 +109,10 @@ impl Header {
 
 impl Endpoint {
     /// Parses the URL of a flag. `given` may be a reference such as `env://NAME`. Errors never include the
-    /// URL, which may be secret.
+    /// URL, which may be secret. `kind` is the start of the endpoint's name, such as `slack`.
     pub(super) fn parse(
         flag: &str,
+        kind: &str,
         given: &Secret,
         credentials_hint: &str,
         tls: &ClientConfig,
@@ -135,10 +134,12 @@ impl Endpoint {
         if authority.contains('@') {
             return Err(bad("has credentials in its URL", credentials_hint));
         }
-        let origin = format!("{scheme}://{}", printable(authority));
+        // Keep the scheme, host and port as the user wrote them. Saved notification queues and the default
+        // state file are looked up by this name, so normalizing it would orphan them.
+        let name = format!("{kind} {scheme}://{}", printable(authority));
         let client = client(&url, tls)
             .map_err(|error| bad(&format!("cannot be used: {}", describe_error(error)), hint))?;
-        Ok(Self { origin, url, client })
+        Ok(Self { name, url, client })
     }
 }
 
@@ -151,13 +152,11 @@ impl HttpReceiver {
         tls: &ClientConfig,
         env: &Env,
     ) -> Result<Self, Failure> {
-        let (flag, word) = format.flag_and_name();
+        let (flag, kind) = format.flag_and_name();
         let credentials_hint = "pass the credentials in a header: --webhook-header or --alertmanager-header \
             'Authorization: env://NAME'";
-        let Endpoint { origin, mut url, client } = Endpoint::parse(flag, given, credentials_hint, tls, env)?;
-        // Keep the scheme, host and port as the user wrote them. Saved notification queues and the default
-        // state file are looked up by this name, so normalizing it would orphan them.
-        let name = format!("{word} {origin}");
+        let mut endpoint = Endpoint::parse(flag, kind, given, credentials_hint, tls, env)?;
+        let url = &mut endpoint.url;
         if format.routing_key().is_some() && url.path() == "/" {
             url.set_path("/v2/enqueue");
         }
@@ -165,16 +164,14 @@ impl HttpReceiver {
             let base = url.path().trim_end_matches('/').trim_end_matches(ALERTS_PATH);
             url.set_path(&format!("{base}{ALERTS_PATH}"));
         }
-        Ok(Self { name, format, url, client, headers, env: env.clone() })
+        Ok(Self { endpoint, format, headers, env: env.clone() })
     }
 
     /// Returns a hash that distinguishes this receiver from others on the same host, without revealing its
     /// URL.
     pub(super) fn fingerprint(&self) -> String {
-        base62(&Sha256::digest(format!("{} {}", self.url, self.format.routing_key().unwrap_or_default())))
-            .take(8)
-            .map(char::from)
-            .collect()
+        let target = format!("{} {}", self.endpoint.url, self.format.routing_key().unwrap_or_default());
+        base62(&Sha256::digest(target)).take(8).map(char::from).collect()
     }
 
     pub(super) async fn post(&self, post: &Post, is_already_over: bool, now: Stamp) -> PostResult {
@@ -215,7 +212,7 @@ impl HttpReceiver {
         if is_already_over {
             headers.insert("metawatch-already-over", HeaderValue::from_static("true"));
         }
-        let request = self.client.post(self.url.clone()).headers(headers);
+        let request = self.endpoint.client.post(self.endpoint.url.clone()).headers(headers);
         request.body(body).send().await.map_err(describe_error)
     }
 
@@ -224,11 +221,10 @@ impl HttpReceiver {
     pub(super) async fn explanation(&self, result: PostResult) -> String {
         let Some(response) = result.response else { return String::new() };
         let body = read_beginning(response).await;
-        let mut secrets = vec![self.url.path().trim_end_matches(ALERTS_PATH).to_owned()];
+        let url = &self.endpoint.url;
+        let mut secrets = vec![url.path().trim_end_matches(ALERTS_PATH).to_owned()];
         secrets.extend(
-            self.url
-                .query_pairs()
-                .map(|(name, value)| if value.is_empty() { name } else { value }.into_owned()),
+            url.query_pairs().map(|(name, value)| if value.is_empty() { name } else { value }.into_owned()),
         );
         secrets.extend(self.format.routing_key().map(str::to_owned));
         let values = self.headers.iter().filter_map(|header| header.read(&self.env).ok());
