@@ -15,7 +15,7 @@ pub(crate) struct LimitFlags {
     /// Checks to evaluate: codes, `default` or `all`, comma separated; META_001 is always evaluated
     #[arg(long, env = "METAWATCH_CHECKS", help_heading = "Checks")]
     #[arg(value_name = "CODES", value_delimiter = ',', default_value = "default", value_parser = chosen)]
-    pub(crate) checks: Vec<Chosen>,
+    pub(crate) checks: Vec<&'static str>,
     /// META_003: warn above this many leader changes within --leader-window
     #[arg(long, env = "METAWATCH_LEADER_CHANGES", help_heading = "Checks")]
     #[arg(value_name = "N", default_value_t = Limits::default().leader_changes)]
@@ -72,29 +72,12 @@ pub(crate) enum SeverityWord {
     Critical,
 }
 
-/// One entry in the value of `--checks`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Chosen {
-    /// The check with this code.
-    One(&'static str),
-    /// The default checks.
-    Usual,
-    /// All checks.
-    All,
-}
-
-fn chosen(word: &str) -> Result<Chosen, String> {
-    let codes = || CHECKS.iter().map(|check| check.code);
-    match word.trim() {
-        "default" => Ok(Chosen::Usual),
-        "all" => Ok(Chosen::All),
-        word => codes().find(|code| code.eq_ignore_ascii_case(word)).map(Chosen::One).ok_or_else(|| {
-            format!(
-                "there is no such check; choose from {}, default and all",
-                Vec::from_iter(codes()).join(", ")
-            )
-        }),
-    }
+/// Parses one entry of `--checks` to a check's code, `default` or `all`.
+fn chosen(word: &str) -> Result<&'static str, String> {
+    let (word, codes) = (word.trim(), Vec::from_iter(CHECKS.iter().map(|check| check.code)));
+    let set = ["default", "all"].into_iter().find(|set| *set == word);
+    set.or_else(|| codes.iter().copied().find(|code| code.eq_ignore_ascii_case(word)))
+        .ok_or_else(|| format!("there is no such check; choose from {}, default and all", codes.join(", ")))
 }
 
 impl LimitFlags {
@@ -109,17 +92,10 @@ impl LimitFlags {
 
     /// Returns the codes of the chosen checks; `None` for the default ones.
     pub(crate) fn checks(&self) -> Option<BTreeSet<&'static str>> {
-        if self.checks == [Chosen::Usual] {
-            return None;
-        }
-        let is_chosen = |check: &&crate::decide::check::Check| {
-            self.checks.iter().any(|chosen| match chosen {
-                Chosen::One(code) => *code == check.code,
-                Chosen::Usual => check.usual,
-                Chosen::All => true,
-            })
-        };
-        Some(CHECKS.iter().filter(is_chosen).map(|check| check.code).collect())
+        let has = |word| self.checks.contains(&word);
+        let chosen =
+            CHECKS.iter().filter(|check| has(check.code) || has("all") || (check.usual && has("default")));
+        (self.checks != ["default"]).then(|| chosen.map(|check| check.code).collect())
     }
 
     /// Returns the checks' thresholds, as set by these flags.
