@@ -1,5 +1,8 @@
 //! The async runtime of a command, and the signals that end it.
 
+#[cfg(unix)]
+use tokio::signal::unix::{SignalKind, signal};
+
 use crate::base::failure::{Failure, FailureKind};
 
 /// Runs a future on this thread.
@@ -19,41 +22,34 @@ pub(super) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> R
 }
 
 /// Waits for SIGINT or SIGTERM.
+#[cfg(unix)]
 pub(super) async fn stop_signal() {
-    cfg_select! {
-        unix => {
-            use tokio::signal::unix::SignalKind;
-            first_of(&[SignalKind::interrupt(), SignalKind::terminate()]).await;
-        }
-        _ => interrupted().await,
-    }
+    first_of(&[SignalKind::interrupt(), SignalKind::terminate()]).await;
 }
 
 /// Waits for any signal after which the terminal must be restored: SIGINT, SIGTERM, SIGHUP or SIGQUIT.
+#[cfg(unix)]
 pub(super) async fn leave_signal() {
-    cfg_select! {
-        unix => {
-            use tokio::signal::unix::SignalKind;
-            let kinds =
-                [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup(), SignalKind::quit()];
-            first_of(&kinds).await;
-        }
-        _ => interrupted().await,
-    }
+    first_of(&[SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup(), SignalKind::quit()])
+        .await;
 }
 
 /// Waits for the first of these signals.
 #[cfg(unix)]
-async fn first_of(kinds: &[tokio::signal::unix::SignalKind]) {
-    let signals: Result<Vec<_>, _> = kinds.iter().map(|kind| tokio::signal::unix::signal(*kind)).collect();
+async fn first_of(kinds: &[SignalKind]) {
+    let signals: Result<Vec<_>, _> = kinds.iter().map(|kind| signal(*kind)).collect();
     // If the handlers can't be installed, the signals' default action still terminates the process.
     let Ok(mut signals) = signals else { return std::future::pending().await };
     futures_util::future::select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
 }
 
+/// Waits for Ctrl-C, which stands for all of those signals on other systems.
 #[cfg(not(unix))]
-async fn interrupted() {
+pub(super) async fn stop_signal() {
     if tokio::signal::ctrl_c().await.is_err() {
         std::future::pending::<()>().await;
     }
 }
+
+#[cfg(not(unix))]
+pub(super) use stop_signal as leave_signal;
