@@ -38,24 +38,23 @@ enum GroupReachability {
     Majority,
     /// A majority responds, but we get no reply from some peer that the leader can still reach.
     LessThanTheLeader,
+    /// Only a minority responds, if any peer does.
     Minority,
-    /// The connected server is in no cluster. It may have restarted without its `cluster` block.
-    Standalone,
-    /// Not even the connected server responds, so it is probably frozen. Failing over now is seconds faster
-    /// than waiting for a ping timeout.
-    Nobody,
 }
 
 impl GroupReachability {
     /// Classifies a poll by how many meta group peers replied. Returns `None` if the poll failed, or the
     /// connected server is in a cluster but didn't respond as a peer.
     fn of(epoch: &EpochData) -> Option<Self> {
+        // Not even the connected server responds, so it is probably frozen. Failing over now is seconds faster
+        // than waiting for a ping timeout.
         if epoch.heard == 0 && matches!(epoch.ended, Ended::Deadline | Ended::Quiet) {
-            return Some(Self::Nobody);
+            return Some(Self::Minority);
         }
         let own = epoch.replies.iter().find(|reply| Some(reply.server.peer) == epoch.connected_to)?;
+        // The connected server is in no cluster. It may have restarted without its `cluster` block.
         if own.server.cluster.is_empty() && own.jetstream.meta().is_none() {
-            return Some(Self::Standalone);
+            return Some(Self::Minority);
         }
         let (size, domain) = (usize::try_from(own.jetstream.meta()?.size).ok()?, &own.server.domain);
         let neighbours = epoch.replies.iter().filter(|reply| reply.server.domain == *domain);
@@ -101,21 +100,13 @@ impl Failover {
             Some(GroupReachability::Majority | GroupReachability::LessThanTheLeader) => {
                 epoch.replies.iter().map(|reply| reply.server.id.to_string()).collect()
             }
-            Some(
-                GroupReachability::All
-                | GroupReachability::Minority
-                | GroupReachability::Standalone
-                | GroupReachability::Nobody,
-            )
-            | None => BTreeSet::new(),
+            Some(GroupReachability::All | GroupReachability::Minority) | None => BTreeSet::new(),
         };
         if *self.majority.borrow() != ids {
             self.majority.send_replace(ids);
         }
         let delay = match reach {
-            Some(GroupReachability::Minority | GroupReachability::Standalone | GroupReachability::Nobody) => {
-                Duration::ZERO
-            }
+            Some(GroupReachability::Minority) => Duration::ZERO,
             // Wait before looking for another server, because the missing peer may simply have crashed. The
             // leader's last contact with a crashed peer still looks recent for `IN_CONTACT`.
             Some(GroupReachability::LessThanTheLeader) => IN_CONTACT,
