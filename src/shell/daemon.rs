@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use async_nats::Client;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{sleep_until, timeout};
 use tracing::Span;
 
@@ -40,7 +41,7 @@ use crate::shell::nats::inventory::InventoryTasks;
 use crate::shell::nats::peer_channel::PeerChannel;
 use crate::shell::nats::poller::Poller;
 use crate::shell::nats::publish::{AlertConnection, Publisher, PublisherReport};
-use crate::shell::nats::service::{Request, Requests, Rounds, Service};
+use crate::shell::nats::service::{Request, Requests, Rounds};
 use crate::shell::service_manager::{NotifyOptions, ServiceManager};
 use crate::watcher::daemon::{Config, Daemon, Effect, LinkNews, LossKind, Mode, Wake};
 use aux_state_files::AuxStateFiles;
@@ -280,7 +281,7 @@ struct Driver {
     clients: Vec<Client>,
     /// The micro service instance on each of `clients`, by index. Empty while this watcher isn't polling, and
     /// so has no data to serve.
-    services: Vec<Service>,
+    services: Vec<JoinSet<()>>,
     prefix: String,
     page: StatusPage,
     /// The watcher's instance ID, for the log.

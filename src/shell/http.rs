@@ -6,12 +6,12 @@
 //! the time to send a request or read a response.
 
 mod body;
-mod connections;
 mod routes;
 
+use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::task::AbortHandle;
 use tokio::time::sleep;
 use tokio_io_timeout::TimeoutWriter;
 
@@ -31,7 +32,6 @@ use crate::present::status::vitals::Vitals;
 use crate::present::status_document::StatusDocument;
 use crate::shell::clock::Clock;
 use body::StatusSnapshot;
-use connections::{Connections, IsLive};
 use routes::Site;
 
 /// How long a client may take to send a request, or the next one on the same connection.
@@ -44,6 +44,11 @@ const HEADERS_MAX: usize = 64;
 const HEAD_BYTES_MAX: usize = 16 << 10;
 /// How long to wait after a connection could not be accepted (too many open files).
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
+/// How many connections are served at once. Each needs about 20 kB.
+const CONNECTIONS_MAX: usize = 256;
+
+/// Whether a connection is streaming `/events` to a status page.
+type IsLive = Arc<AtomicBool>;
 
 /// The address to listen on, and the names of this host.
 #[derive(Clone, Debug)]
@@ -150,7 +155,7 @@ async fn serve(listener: TcpListener, site: Arc<Site>) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "the status page cannot be served"),
     };
-    let mut connections = Connections::default();
+    let mut connections = VecDeque::new();
     loop {
         let accepted = tokio::select! {
             () = site.closed() => return,
@@ -162,7 +167,21 @@ async fn serve(listener: TcpListener, site: Arc<Site>) {
         };
         let live = IsLive::default();
         let serving = tokio::spawn(connection(stream, peer.ip(), Arc::clone(&site), Arc::clone(&live)));
-        connections.add(serving.abort_handle(), live);
+        make_room(&mut connections);
+        connections.push_back((serving.abort_handle(), live));
+    }
+}
+
+/// At [`CONNECTIONS_MAX`], closes the oldest connection, which is the first in `open`. If new connections were
+/// rejected instead, a client with many idle connections could block health probes and scrapes. Event streams are
+/// spared, because they have their own limit.
+fn make_room(open: &mut VecDeque<(AbortHandle, IsLive)>) {
+    open.retain(|(task, _)| !task.is_finished());
+    if open.len() >= CONNECTIONS_MAX {
+        let idle = open.iter().position(|(_, live)| !live.load(Ordering::Relaxed));
+        if let Some((task, _)) = open.remove(idle.unwrap_or_default()) {
+            task.abort();
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Parses the table "RAFT Meta Group Information". Its columns have changed between CLI versions, so they are
 //! found by their headers.
 
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Unusable;
@@ -21,13 +22,18 @@ pub(super) struct MetaTable {
     pub(super) is_compacted: bool,
 }
 
+/// A row of the table. It is serialized as an entry of `replicas` in `/jsz`.
+#[derive(Serialize)]
 struct Peer<'a> {
     name: &'a str,
     /// The Raft peer ID. Empty for older CLI versions, which don't print it.
+    #[serde(rename = "peer")]
     id: &'a str,
+    #[serde(skip)]
     is_leader: bool,
     current: bool,
     offline: bool,
+    #[serde(rename = "active")]
     active_ns: i64,
     lag: u64,
 }
@@ -98,13 +104,12 @@ fn assemble(title: &str, peers: &[Peer<'_>]) -> Result<MetaTable, &'static str> 
         return Err("shows its own leader as offline or not current");
     }
     let cluster = title.split_once("Lead cluster:").and_then(|(_, rest)| rest.split(['│', '║', '|']).next());
-    let replicas: Vec<Value> = followers.iter().map(|peer| peer.as_replica()).collect();
     // Derive the peer ID from the displayed name, which the CLI may have shortened. The pipeline recognizes
     // the leader only if its peer ID is the hash of its name.
     let id = PeerId::of_server(leader.name);
     let meta_cluster = json!({
         "name": cluster.unwrap_or_default().trim(), "leader": leader.name, "peer": id,
-        "replicas": replicas, "cluster_size": peers.len(),
+        "replicas": followers, "cluster_size": peers.len(),
     });
     let is_compacted = !leader.id.is_empty() && leader.id != id.as_str();
     Ok(MetaTable { leader: leader.name.to_owned(), meta_cluster, is_compacted })
@@ -132,13 +137,6 @@ impl<'a> Peer<'a> {
             offline: if get("Online").is_some() { !flag("Online")? } else { flag("Offline")? },
             active_ns: active_ns(text("Active"), current).ok_or_else(|| invalid("Active"))?,
             lag: text("Lag").replace(',', "").parse().map_err(|_| invalid("Lag"))?,
-        })
-    }
-
-    fn as_replica(&self) -> Value {
-        json!({
-            "name": self.name, "peer": self.id, "current": self.current, "offline": self.offline,
-            "active": self.active_ns, "lag": self.lag,
         })
     }
 }

@@ -170,12 +170,6 @@ pub(in crate::shell) struct AlertsReply<'a> {
     planned_grace_ms: Option<u64>,
 }
 
-/// The service on one connection. Dropping it ends the service; replies that are on their way are still sent.
-#[derive(Debug)]
-pub(crate) struct Service {
-    _task: JoinSet<()>,
-}
-
 /// The micro service requests that are waiting for a response, from both the polling and the alert
 /// connection.
 #[derive(Debug)]
@@ -330,8 +324,8 @@ impl Requests {
     }
 
     /// Offers the service on this connection, in a task of its own: a connection that is stuck delays nothing
-    /// else.
-    pub(crate) fn serve(&self, client: Client, settings: &Settings, rounds: &Rounds) -> Service {
+    /// else. Dropping the returned task ends the service; replies that are on their way are still sent.
+    pub(crate) fn serve(&self, client: Client, settings: &Settings, rounds: &Rounds) -> JoinSet<()> {
         let Settings { monitor, prefix, .. } = settings;
         let policy = ReplyPolicy {
             client: client.clone(),
@@ -364,7 +358,7 @@ impl Requests {
                 tracing::warn!(%error, "cannot start the micro service");
             }
         };
-        Service { _task: JoinSet::from_iter([offered]) }
+        JoinSet::from_iter([offered])
     }
 }
 
