@@ -120,7 +120,7 @@ pub(crate) async fn watch(
     let rejection = connection.failover_handle().rejection();
     let poller = Poller::new(connection, config, clock, options).await;
     log_startup(&settings, &poller.collector.server_name());
-    let (prefix, instance) = (settings.prefix.clone(), settings.monitor.instance.clone());
+    let (prefix, instance) = (&settings.prefix, &settings.monitor.instance);
     let (client, inbox_prefix) = (poller.collector.client().clone(), config.inbox_prefix.clone());
     let watcher = daemon_config(run, config, &client, writer.is_some(), has_new_addresses);
     let daemon = Daemon::start(watcher, held.flatten(), aux_states, clock.now());
@@ -131,10 +131,10 @@ pub(crate) async fn watch(
     let (published, publications) = mpsc::channel(REPORTS_MAX);
     let (task, plans, epochs) = EpochTask { poller, recorder, clock, inbox_prefix }.start();
     let mut driver = Driver {
-        publisher: Publisher::start(alert_connection, clock, &prefix, published),
-        peers: PeerChannel::start(client.clone(), clock, &prefix, &instance).await,
+        publisher: Publisher::start(alert_connection, clock, prefix, published),
+        peers: PeerChannel::start(client.clone(), clock, prefix, instance).await,
         follow_ups,
-        gate_reports: GateReports::subscribe(&client, &prefix).await,
+        gate_reports: GateReports::subscribe(&client, prefix).await,
         aux_state_files,
         inventory,
         requests: Requests::new(clock),
@@ -148,9 +148,7 @@ pub(crate) async fn watch(
         saves,
         publications,
         epochs,
-        prefix,
         page,
-        instance,
         pending_inputs: VecDeque::new(),
         service_manager,
         rejection,
@@ -282,10 +280,7 @@ struct Driver {
     /// The micro service instance on each of `clients`, by index. Empty while this watcher isn't polling, and
     /// so has no data to serve.
     services: Vec<JoinSet<()>>,
-    prefix: String,
     page: StatusPage,
-    /// The watcher's instance ID, for the log.
-    instance: String,
     /// Inputs that are queued for the daemon, oldest first.
     pending_inputs: VecDeque<Wake>,
     service_manager: ServiceManager,
@@ -367,9 +362,10 @@ impl Driver {
         let role = self.daemon.role();
         let epoch = ended.map_or_else(Span::none, |number| tracing::debug_span!("epoch", number)).entered();
         let effects = self.daemon.process(input, self.clock.now());
+        let instance = &self.daemon.pipeline().settings().monitor.instance;
         let election = match self.daemon.role() {
             same if same == role => Span::none(),
-            role => tracing::debug_span!("election", ?role, instance = self.instance),
+            role => tracing::debug_span!("election", ?role, instance),
         };
         let election = election.entered();
         if ended.is_some()
@@ -451,8 +447,9 @@ impl Driver {
 
     /// Handles the polling connection's events, and returns the subset that must be passed on to the daemon.
     fn handle_connection_events(&mut self, news: &[LinkEvent]) -> Vec<LinkNews> {
+        let prefix = &self.daemon.pipeline().settings().prefix;
         for news in news {
-            self.requests.receive_link_news(news, "the polling connection", &self.prefix);
+            self.requests.receive_link_news(news, "the polling connection", prefix);
         }
         news.iter().filter_map(to_daemon_event).collect()
     }
@@ -485,10 +482,11 @@ impl Driver {
                 self.clients.push(client);
             }
             PublisherReport::News(news) => {
-                self.requests.receive_link_news(&news, "the alert connection", &self.prefix);
+                let prefix = &self.daemon.pipeline().settings().prefix;
+                self.requests.receive_link_news(&news, "the alert connection", prefix);
                 let refused = to_daemon_event(&news);
                 if let Some(LinkNews::Refused { subject, publish: false }) = refused
-                    && subject == format!("{}.heartbeat", self.prefix)
+                    && subject == format!("{prefix}.heartbeat")
                 {
                     return Some(Wake::HeartbeatsRefused);
                 }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use async_nats::{Client, ServerAddr};
+use async_nats::Client;
 
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::stamp::Stamp;
@@ -74,20 +74,15 @@ pub(crate) async fn observe_within(
     let observation = observer.finish(done.ok())?;
     // Skip the destructors. The process is about to exit, and the OS frees the memory faster.
     std::mem::forget(observer.pipeline);
-    Ok(ObservationResult {
-        observation,
-        nats: observer.nats,
-        connection: ConnectConfig {
-            preferred: observer.server,
-            is_admin: observer.config.is_admin,
-            ..config.clone()
-        },
-    })
+    let ConnectConfig { preferred, is_admin, .. } = observer.config;
+    let connection = ConnectConfig { preferred, is_admin, ..config.clone() };
+    Ok(ObservationResult { observation, connection, nats: observer.nats })
 }
 
 /// Polls the servers for a one-shot command. It can be cancelled at any time without losing the result of the
 /// last successful poll.
 struct OneShotObserver<'a> {
+    /// `preferred` becomes the address of the server used for the last successful epoch.
     config: ConnectConfig,
     how: ObserveUntil<'a>,
     deadline: Duration,
@@ -96,8 +91,6 @@ struct OneShotObserver<'a> {
     pipeline: Pipeline,
     /// The result of the last successful epoch.
     last: Option<Step>,
-    /// The address of the server used for the last successful epoch.
-    server: Option<ServerAddr>,
     nats: Option<FailoverHandle>,
     epochs: u32,
     /// The subject prefix for asking a running watcher whether a leaderless meta group has lost its quorum.
@@ -127,7 +120,6 @@ impl<'a> OneShotObserver<'a> {
             clock: Clock::new(),
             pipeline: Pipeline::new(settings),
             last: None,
-            server: None,
             nats: None,
             epochs: 0,
             watcher_prefix: None,
@@ -162,7 +154,7 @@ impl<'a> OneShotObserver<'a> {
         let polled =
             poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout).for_one_shot()).await;
         if polled.trouble.is_none() {
-            self.server = poller.address();
+            self.config.preferred = poller.address();
         }
         polled
     }

@@ -130,7 +130,7 @@ impl StatusPage {
         if let Some(step) = daemon.current(now).filter(|step| !step.view.groups.is_empty()) {
             self.outage_advice = for_all_down(&RemovedNames::in_view(&step.view));
         }
-        let own = || own(daemon, roster, self.connection.as_ref(), &self.outage_advice, now);
+        let own = || self.own(daemon, roster, now);
         roster.serve_status(|| (daemon.role() == Role::Active).then(own)?.to_relay(now.wall_ns()));
         let Some(server) = self.server.as_ref().filter(|_| has_changed || !daemon.answers_requests(now))
         else {
@@ -157,36 +157,31 @@ impl StatusPage {
             ..document
         });
     }
-}
 
-/// Builds the status from this watcher's own polls, as opposed to a status fetched from the active watcher.
-fn own(
-    daemon: &Daemon,
-    roster: &Roster,
-    connection: Option<&(ConnectConfig, FailoverHandle)>,
-    outage_advice: &str,
-    now: Stamp,
-) -> StatusDocument {
-    let (rejection, outage_advice) = (daemon.rejection, outage_advice.to_owned());
-    let document = StatusDocument { rejection, outage_advice, ..StatusDocument::default() };
-    let Some(result) = daemon.current(now) else { return document };
-    let assets = AssetOverview::of(result);
-    let assessment = Assessment::new(result, daemon.pipeline().alert_table()).with_assets(&assets);
-    let credential_flags = connection.map(|(config, failover_handle)| {
-        config.advice_flags(failover_handle.address().as_ref(), config.is_admin)
-    });
-    let mut status = daemon.status_of(&assessment, &credential_flags.unwrap_or_default(), Limits::PAGE);
-    if let Some(rejection) = daemon.rejection {
-        status.show_rejection(rejection);
+    /// Builds the status from this watcher's own polls, as opposed to a status fetched from the active watcher.
+    fn own(&self, daemon: &Daemon, roster: &Roster, now: Stamp) -> StatusDocument {
+        let (rejection, outage_advice) = (daemon.rejection, self.outage_advice.clone());
+        let document = StatusDocument { rejection, outage_advice, ..StatusDocument::default() };
+        let Some(result) = daemon.current(now) else { return document };
+        let assets = AssetOverview::of(result);
+        let assessment = Assessment::new(result, daemon.pipeline().alert_table()).with_assets(&assets);
+        let connection = self.connection.as_ref();
+        let credential_flags = connection.map(|(config, failover_handle)| {
+            config.advice_flags(failover_handle.address().as_ref(), config.is_admin)
+        });
+        let mut status = daemon.status_of(&assessment, &credential_flags.unwrap_or_default(), Limits::PAGE);
+        if let Some(rejection) = daemon.rejection {
+            status.show_rejection(rejection);
+        }
+        let prefix = &daemon.pipeline().settings().prefix;
+        status.add_own_flags(&connection.map(|(config, _)| config.own_flags(prefix)).unwrap_or_default());
+        let (since, bytes) = HISTORY;
+        let query = HistoryQuery { since: Some(since.to_owned()), ..HistoryQuery::default() };
+        status.history = daemon.history(&query, bytes, now).ok();
+        status.assets = Some(assets);
+        status.watchers = Some(roster.watchers());
+        status.credentials_rejected = daemon.rejection;
+        status.outage_advice = Some(document.outage_advice.clone());
+        StatusDocument { status: Some(status), ..document }
     }
-    let prefix = &daemon.pipeline().settings().prefix;
-    status.add_own_flags(&connection.map(|(config, _)| config.own_flags(prefix)).unwrap_or_default());
-    let (since, bytes) = HISTORY;
-    let query = HistoryQuery { since: Some(since.to_owned()), ..HistoryQuery::default() };
-    status.history = daemon.history(&query, bytes, now).ok();
-    status.assets = Some(assets);
-    status.watchers = Some(roster.watchers());
-    status.credentials_rejected = daemon.rejection;
-    status.outage_advice = Some(document.outage_advice.clone());
-    StatusDocument { status: Some(status), ..document }
 }
