@@ -12,7 +12,7 @@ use crate::base::rejection::Rejection;
 use crate::base::text::printable;
 use crate::doctor::forwarders;
 use crate::doctor::rights::SHIPPED_INBOX;
-use crate::forward::{self, Forward};
+use crate::forward::{ConnectionStatus, Forward};
 use crate::message::{Event, Heartbeat};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::log;
@@ -47,7 +47,7 @@ pub(super) struct Subscriptions {
 pub(super) enum FeedMessage {
     Link(LinkEvent),
     /// Servers have started or stopped rejecting the credentials. Holds the resulting connection status.
-    Rejection(forward::ConnectionStatus),
+    Rejection(ConnectionStatus),
     Alert(Message),
     Heartbeat(Message),
     Reply(Message),
@@ -56,11 +56,14 @@ pub(super) enum FeedMessage {
 
 impl FeedMessage {
     /// Returns the state of the connection, if this input changes it.
-    pub(super) fn link(&self) -> Option<forward::ConnectionStatus> {
+    pub(super) fn link(&self) -> Option<ConnectionStatus> {
         match self {
-            Self::Link(event) => status_after(event),
+            Self::Link(LinkEvent::Connected) => Some(ConnectionStatus::Up),
+            Self::Link(LinkEvent::Disconnected) => Some(ConnectionStatus::Lost),
             Self::Rejection(link) => Some(*link),
-            Self::Alert(_) | Self::Heartbeat(_) | Self::Reply(_) | Self::NoReply => None,
+            // Other connection events don't change the status. In particular, if one server rejects our
+            // credentials, another may still accept them.
+            Self::Link(_) | Self::Alert(_) | Self::Heartbeat(_) | Self::Reply(_) | Self::NoReply => None,
         }
     }
 }
@@ -68,21 +71,6 @@ impl FeedMessage {
 /// Returns the subjects of alerts and of heartbeats.
 pub(super) fn subjects(prefix: &str) -> (String, String) {
     (format!("{prefix}.alert.>"), format!("{prefix}.heartbeat"))
-}
-
-fn status_after(event: &LinkEvent) -> Option<forward::ConnectionStatus> {
-    match event {
-        LinkEvent::Connected => Some(forward::ConnectionStatus::Up),
-        LinkEvent::Disconnected => Some(forward::ConnectionStatus::Lost),
-        // These events don't change the status. In particular, if one server rejects our credentials, another
-        // may still accept them.
-        LinkEvent::AuthorizationViolation
-        | LinkEvent::PermissionDenied { .. }
-        | LinkEvent::SlowConsumer
-        | LinkEvent::LameDuck
-        | LinkEvent::Closed
-        | LinkEvent::Error(_) => None,
-    }
 }
 
 impl Subscriptions {
@@ -120,11 +108,11 @@ impl Subscriptions {
         }
     }
 
-    fn connection_status(&self) -> forward::ConnectionStatus {
+    fn connection_status(&self) -> ConnectionStatus {
         if self.link.client.connection_state() == async_nats::connection::State::Connected {
-            return forward::ConnectionStatus::Up;
+            return ConnectionStatus::Up;
         }
-        self.rejection.borrow().map_or(forward::ConnectionStatus::Lost, forward::ConnectionStatus::Rejected)
+        self.rejection.borrow().map_or(ConnectionStatus::Lost, ConnectionStatus::Rejected)
     }
 
     /// Passes an input to `forward`, and queries the watchers' history if events may have been missed.
@@ -138,15 +126,17 @@ impl Subscriptions {
         let unreadable = |message: &Message, detail: String| {
             tracing::warn!(subject = %printable(&message.subject), detail, "cannot read a message");
         };
+        if let Some(link) = input.link() {
+            forward.set_connection_status(link, now);
+        }
         let mut is_behind = false;
         match input {
             FeedMessage::Link(event) => {
                 let (alerts, heartbeats) = subjects(&self.prefix);
                 handle_denied_subscription(&event, &alerts, &heartbeats, &mut forward.are_heartbeats_denied)?;
-                status_after(&event).into_iter().for_each(|link| forward.set_connection_status(link, now));
                 is_behind = self.handle_connection_event(&event).await?;
             }
-            FeedMessage::Rejection(link) => forward.set_connection_status(link, now),
+            FeedMessage::Rejection(_) => {}
             FeedMessage::Alert(message) => {
                 match (read::<Event>(&message.payload), str::from_utf8(&message.payload)) {
                     (Ok(event), Ok(raw)) => forward.handle_event(&event, raw, now).iter().for_each(log),
