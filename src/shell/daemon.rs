@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_nats::Client;
+use futures_util::future::OptionFuture;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep_until, timeout};
@@ -182,8 +183,8 @@ fn daemon_config(
     }
 }
 
-/// Runs the watcher until it is shut down or fails. Then stops polling, and waits for pending writes to
-/// finish.
+/// Runs the watcher until it is shut down or fails. Then stops polling, and closes the recording and the
+/// connection, which may take up to [`CLOSE_MAX`].
 async fn run_and_stop(
     mut driver: Driver,
     task: tokio::task::JoinHandle<EpochTask>,
@@ -192,7 +193,14 @@ async fn run_and_stop(
     let outcome = driver.drive(shutdown).await;
     let Driver { daemon, plans, .. } = driver;
     drop(plans);
-    close(task).await;
+    let closing = async {
+        let Ok(EpochTask { poller, recorder, .. }) = task.await else { return };
+        let recording = OptionFuture::from(recorder.map(|recorder| recorder.finish(CLOSE_MAX)));
+        tokio::join!(recording, poller.collector.close());
+    };
+    if timeout(CLOSE_MAX, closing).await.is_err() {
+        tracing::warn!("timed out while closing the recording or the connection");
+    }
     tracing::info!("stopped (open incidents: {})", daemon.pipeline().alert_table().active().count());
     outcome
 }
@@ -218,22 +226,6 @@ async fn first_connection(
         }
         connection = connect_reporting(config, Retry::Forever, show) => connection.map(Some),
         never = service_manager.wait(clock) => match never {},
-    }
-}
-
-/// Closes the recording and the connection. Gives up after [`CLOSE_MAX`].
-async fn close(task: tokio::task::JoinHandle<EpochTask>) {
-    let closing = async {
-        let Ok(EpochTask { poller, recorder, .. }) = task.await else { return };
-        let recording = async {
-            if let Some(recorder) = recorder {
-                recorder.finish(CLOSE_MAX).await;
-            }
-        };
-        tokio::join!(recording, poller.collector.close());
-    };
-    if timeout(CLOSE_MAX, closing).await.is_err() {
-        tracing::warn!("timed out while closing the recording or the connection");
     }
 }
 
@@ -331,7 +323,7 @@ impl Driver {
                 wake = self.peers.next() => LoopEvent::Wake(wake),
                 answered = self.follow_ups.answered() => LoopEvent::Wake(Wake::Answered(Box::new(answered))),
                 input = self.inventory.next() => LoopEvent::Wake(input.ok_or_else(|| task_failure("lists the streams"))?),
-                Some(saved) = self.aux_state_files.saved() => LoopEvent::Wake(saved),
+                Some(saved) = self.aux_state_files.results.recv() => LoopEvent::Wake(saved),
                 request = self.requests.next() => LoopEvent::Request(request),
                 Some(()) = self.rounds.epoch_wanted() => LoopEvent::Wake(Wake::CheckWanted),
                 Some(report) = self.gate_reports.next() => LoopEvent::Wake(Wake::GateReported(report)),

@@ -20,7 +20,8 @@ impl Persistent for Arc<RawValue> {
 /// The threads that save the stream inventory, the incident history and the record of server restarts.
 pub(super) struct AuxStateFiles {
     writers: BTreeMap<AuxState, StateWriter<Arc<RawValue>>>,
-    results: mpsc::Receiver<Wake>,
+    /// The result of each write. The channel is closed if there are no files.
+    pub(super) results: mpsc::Receiver<Wake>,
 }
 
 impl AuxStateFiles {
@@ -48,10 +49,5 @@ impl AuxStateFiles {
     pub(super) fn save(&self, aux_state: AuxState, content: Arc<RawValue>) -> Option<Wake> {
         let started = self.writers.get(&aux_state).is_some_and(|writer| writer.save(content));
         (!started).then(|| Wake::AuxStateSaved(aux_state, Err("the writer thread has stopped".to_owned())))
-    }
-
-    /// Waits for the next write to finish, and returns its result. Returns `None` if there are no files.
-    pub(super) async fn saved(&mut self) -> Option<Wake> {
-        self.results.recv().await
     }
 }
