@@ -27,7 +27,7 @@ use crate::forward::SavedForward;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::shell::atomic_file::{file_at, open_regular, remove_leftovers, replace};
 use crate::shell::disk;
-use crate::shell::nats::config::{ConnectConfig, Env};
+use crate::shell::nats::config::{ConnectConfig, Env, urls};
 
 /// The version of the file format.
 const VERSION: u32 = 1;
@@ -71,7 +71,7 @@ impl StateLocation {
             tracing::warn!(hint, "there is no state file because HOME is not set, so {}", T::WITHOUT);
             return Self::Nowhere;
         };
-        let which = file_stem(&urls(config), config, prefix, receivers);
+        let which = file_stem(&urls(&config.servers), config, prefix, receivers);
         Self::IfPossible(dir.join(format!("{which}.{}", T::OF.unwrap_or("state"))))
     }
 
@@ -79,10 +79,6 @@ impl StateLocation {
     pub(crate) fn named(path: &Path) -> Self {
         if path.as_os_str() == "none" { Self::Nowhere } else { Self::In(path.to_owned()) }
     }
-}
-
-fn urls(config: &ConnectConfig) -> Vec<String> {
-    config.servers.iter().map(|address| address.as_url_str().to_owned()).collect()
 }
 
 /// Returns the stem of the default state file's name: a hash of the servers, prefix, connection name, context

@@ -10,12 +10,12 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Persistent, StateLocation, file_stem, open_lock, read, try_lock, urls};
+use super::{Persistent, StateLocation, file_stem, open_lock, read, try_lock};
 use crate::base::failure::reason;
 use crate::forward::SavedForward;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::shell::atomic_file::{open_regular, replace};
-use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::config::{ConnectConfig, urls};
 use crate::watcher::daemon::AuxState;
 
 /// The required fields of `FILE.servers`, the file next to the state file that holds the configured and
@@ -55,7 +55,7 @@ impl StateLocation {
         receivers: &[&str],
         alertmanagers: usize,
     ) {
-        let own = urls(config);
+        let own = urls(&config.servers);
         self.adopt_newest(config, |path, servers, saved: &SavedForward| {
             let by_name = system.and_then(|system| saved.knows_system(system));
             let is_same_system =
@@ -94,12 +94,12 @@ impl StateLocation {
         for other in others.iter().rev() {
             let Some(_lock) = lock(other) else { continue };
             let Ok(Some(saved)) = read::<T>(other) else { continue };
-            let servers = given_servers(other).unwrap_or_else(|| urls(config));
+            let servers = given_servers(other).unwrap_or_else(|| urls(&config.servers));
             if !is_ours(other, &servers, &saved) {
                 continue;
             }
             let (from, to) = (other.display(), own.display());
-            match move_files(other, own, urls(config)) {
+            match move_files(other, own, urls(&config.servers)) {
                 Ok(()) => tracing::info!("the state file {from} was renamed to {to}"),
                 Err(error) => tracing::warn!("cannot move the state file {from} to {to}: {}", reason(&error)),
             }

@@ -221,7 +221,7 @@ fn path_of(location: &StateLocation) -> &Path {
 
 /// Writes the files that a process with the servers `a,b` would have left behind.
 fn write_previous_run(location: &StateLocation, state: &impl Persistent) {
-    let servers = serde_json::json!({"given": urls(&with_servers("a,b")), "advertised": []});
+    let servers = serde_json::json!({"given": urls(&with_servers("a,b").servers), "advertised": []});
     fs::write(path_of(location), encode(state).unwrap()).unwrap();
     fs::write(path_of(location).with_added_extension("servers"), servers.to_string()).unwrap();
 }

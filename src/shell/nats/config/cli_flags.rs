@@ -5,7 +5,7 @@ use std::path::Path;
 
 use async_nats::ServerAddr;
 
-use super::{Auth, ConnectConfig, DEFAULT_INBOX, DEFAULT_SERVER, Env, SecretSource, Tls};
+use super::{Auth, ConnectConfig, DEFAULT_INBOX, DEFAULT_SERVER, Env, SecretSource, Tls, urls};
 use crate::decide::advice::shell_quoted;
 use crate::message::PREFIX;
 
@@ -35,8 +35,7 @@ impl ConnectConfig {
     /// else the servers, the user name and the paths of files. A password or a token is left out; the CLI
     /// takes it from its variables.
     pub(crate) fn login(&self) -> String {
-        let servers: Vec<&str> = self.servers.iter().map(ServerAddr::as_url_str).collect();
-        let servers = servers.join(",");
+        let servers = urls(&self.servers).join(",");
         // The list may have been narrowed to a `nats://` address, which on its own would allow plain text.
         let servers = if self.list_requires_tls { servers.replace("nats://", "tls://") } else { servers };
         let mut flags = Vec::new();

@@ -23,6 +23,7 @@ mod tests;
 pub(crate) use flags::{ConnectFlags, parse_server_flag};
 pub use secret::Env;
 pub(crate) use secret::{Secret, SecretSource, resolve_secret, unreadable};
+pub(crate) use server::urls;
 pub(crate) use shown::shown_path;
 
 use crate::base::duration::parse_duration;

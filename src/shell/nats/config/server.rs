@@ -63,6 +63,10 @@ pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
     Ok(servers)
 }
 
+pub(crate) fn urls(servers: &[ServerAddr]) -> Vec<String> {
+    servers.iter().map(|server| server.as_url_str().to_owned()).collect()
+}
+
 pub(super) fn has_tls_scheme(address: &ServerAddr) -> bool {
     matches!(address.scheme(), "tls" | "wss")
 }

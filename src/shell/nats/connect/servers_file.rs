@@ -23,7 +23,7 @@ use crate::doctor::Connection;
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};
 use crate::shell::clock::Clock;
 use crate::shell::disk;
-use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::config::{ConnectConfig, urls};
 use crate::shell::text_file::in_background;
 
 /// The size limit for reading the file. metawatch never writes a larger one.
@@ -116,10 +116,6 @@ fn path_of(state_file: &Path, role: Connection) -> PathBuf {
         Connection::Alerts => ".alert-servers",
     });
     path.into()
-}
-
-fn urls(servers: &[ServerAddr]) -> Vec<String> {
-    servers.iter().map(|server| server.as_url_str().to_owned()).collect()
 }
 
 fn read(path: &Path) -> io::Result<Content> {
