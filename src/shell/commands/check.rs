@@ -76,15 +76,11 @@ pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) 
     let screen = out.columns().filter(|_| args.outfile.is_none());
     let format =
         args.format.unwrap_or(if screen.is_some() { CheckFormat::Text } else { CheckFormat::Nagios });
-    let (report, assets, names, failure) = match check_report(args, format, invocation, screen) {
-        Ok((report, assets, names)) => (report, assets, names, None),
-        Err(failure) => (
-            CheckReport::failed(&failure.to_string()),
-            AssetOverview::default(),
-            ShortNames::default(),
-            Some(failure),
-        ),
-    };
+    let checked = check_report(args, format, invocation, screen);
+    let failure = checked.as_ref().err().cloned();
+    let (report, assets, names) = checked.unwrap_or_else(|failure| {
+        (CheckReport::failed(&failure.to_string()), AssetOverview::default(), ShortNames::default())
+    });
     // Ignore `--problems` for Prometheus output, because the series of healthy peers must not disappear
     // between scrapes.
     let whole = !args.selection.problems || format == CheckFormat::Prometheus;

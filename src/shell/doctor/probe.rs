@@ -102,7 +102,6 @@ impl Probe {
     pub(super) async fn new(connection: Link, clock: Clock) -> Self {
         let inbox = connection.client.new_inbox();
         let subscription = connection.client.subscribe(format!("{inbox}.*")).await.ok();
-        let (responses, denied) = (BTreeMap::new(), BTreeSet::new());
         let mut probe = Self {
             connection,
             clock,
@@ -110,8 +109,8 @@ impl Probe {
             destination: None,
             subscription,
             number: 0,
-            denied,
-            responses,
+            denied: BTreeSet::new(),
+            responses: BTreeMap::new(),
             reports: Vec::new(),
             servers: None,
             is_inbox_denied: false,
@@ -183,15 +182,11 @@ impl Probe {
             let denied = self.denied.contains(&(Operation::Publish, subject.to_owned()));
             let responses = self.responses.entry(number).or_default();
             responses.denied |= denied;
-            if responses.is_over() || responses.replies.len() >= expected {
-                break;
-            }
             let before = responses.replies.len();
-            if !self.receive(quiet_at).await {
+            if responses.is_over() || before >= expected || !self.receive(quiet_at).await {
                 break;
             }
-            let responses = self.responses.entry(number).or_default();
-            if responses.replies.len() > before {
+            if self.responses.entry(number).or_default().replies.len() > before {
                 quiet_at = self.until(REPLY_WINDOW).min(until);
             }
         }
