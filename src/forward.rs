@@ -98,7 +98,8 @@ use document::Document;
 use held::{Arrival, LATE_WAIT};
 use missed_events::HistoryCursor;
 use notification::Notification;
-use receiver::{Receiver, ReceiverBacklog};
+pub(crate) use receiver::Receiver;
+use receiver::ReceiverBacklog;
 use response::HttpResponse;
 use router::NotificationRouter;
 pub(crate) use saved::SavedForward;
@@ -164,9 +165,7 @@ pub(crate) struct Forward {
 }
 
 impl Forward {
-    /// Creates a forwarder. Each receiver is given as its kind and its name for log lines.
-    pub(crate) fn new(receivers: Vec<(ReceiverKind, String)>, rules: ForwardRules, now: Stamp) -> Self {
-        let receivers = receivers.into_iter().map(|(kind, name)| Receiver::new(kind, name)).collect();
+    pub(crate) fn new(receivers: Vec<Receiver>, rules: ForwardRules, now: Stamp) -> Self {
         Self {
             are_heartbeats_denied: false,
             systems: Systems::new(now),
@@ -182,37 +181,9 @@ impl Forward {
         }
     }
 
-    /// Sets the hash of a receiver's URL and routing key, which distinguishes it from other receivers with
-    /// the same name. Call this before [`Self::restore`], which uses the hash to find the receiver's saved
-    /// queue.
-    pub(crate) fn set_fingerprint(&mut self, receiver: usize, fingerprint: &str) {
-        if let Some(receiver) = self.router.receivers.get_mut(receiver) {
-            fingerprint.clone_into(&mut receiver.fingerprint);
-        }
-    }
-
-    /// Sets whether a receiver is a program, a chat or a pager.
-    pub(crate) fn set_audience(&mut self, receiver: usize, audience: ReceiverAudience) {
-        if let Some(receiver) = self.router.receivers.get_mut(receiver) {
-            receiver.audience = audience;
-        }
-    }
-
     /// Sets the host name that appears in the alert when the forwarder cannot reach NATS.
     pub(crate) fn set_host(&mut self, host: &str) {
         self.silence.host = printable(host).into_owned();
-    }
-
-    /// Applies `--only-critical` to webhooks and chats. Alertmanager is unaffected, because it routes by
-    /// severity itself.
-    pub(crate) fn set_only_critical(&mut self) {
-        self.router.receivers.iter_mut().for_each(|receiver| receiver.only_critical = true);
-    }
-
-    /// Applies `--runbook-url`. A link is added only when a body is rendered, so it is never saved, and affects
-    /// neither what is sent nor when.
-    pub(crate) fn set_runbook_url(&mut self, base: &RunbookUrl) {
-        self.router.receivers.iter_mut().for_each(|receiver| receiver.runbook_url = Some(base.clone()));
     }
 
     /// Records the state of the connection on which alerts and heartbeats arrive.

@@ -51,15 +51,19 @@ pub(super) fn alertmanagers(receivers: &[Receiver]) -> impl Iterator<Item = &Pos
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Receiver {
+pub(crate) struct Receiver {
+    /// The name for log lines.
     pub(super) name: String,
     /// A hash of the receiver's full URL and routing key, which identifies its saved queue after a restart;
     /// empty if unknown.
-    pub(super) fingerprint: String,
-    pub(super) audience: ReceiverAudience,
-    /// Whether `--only-critical` is set, so that the receiver gets only pages and their resolutions.
-    pub(super) only_critical: bool,
-    pub(super) runbook_url: Option<RunbookUrl>,
+    pub(crate) fingerprint: String,
+    pub(crate) audience: ReceiverAudience,
+    /// Whether `--only-critical` is set, so that the receiver gets only pages and their resolutions. Alertmanager
+    /// is unaffected, because it routes by severity itself.
+    pub(crate) only_critical: bool,
+    /// The value of `--runbook-url`. A link is added only when a body is rendered, so it is never saved, and affects
+    /// neither what is sent nor when.
+    pub(crate) runbook_url: Option<RunbookUrl>,
     /// Whether the in-flight post is outdated: an alert that has since resolved, or a resolution whose alert
     /// has fired again.
     pub(super) is_already_over: bool,
@@ -76,7 +80,7 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
-    pub(super) fn new(kind: ReceiverKind, name: String) -> Self {
+    pub(crate) fn new(kind: ReceiverKind, name: String) -> Self {
         Self {
             name,
             fingerprint: String::new(),

@@ -9,7 +9,7 @@ use super::document::Document;
 use super::message::Message;
 use super::response::HttpResponse;
 use super::webhook::QUEUE_LENGTH_MAX;
-use super::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind};
+use super::{Forward, ForwardRules, Post, Receiver, ReceiverAudience, ReceiverKind};
 use crate::base::log::Line;
 use crate::base::stamp::Stamp;
 use crate::message::{ActiveAlert, Event, Heartbeat, Severity, State};
@@ -99,7 +99,8 @@ impl Harness {
     }
 
     fn with(kinds: &[ReceiverKind], rules: ForwardRules) -> Self {
-        let receivers = kinds.iter().enumerate().map(|(number, kind)| (*kind, format!("receiver {number}")));
+        let receivers =
+            kinds.iter().enumerate().map(|(number, kind)| Receiver::new(*kind, format!("receiver {number}")));
         let forward = Forward::new(receivers.collect(), rules, at(0));
         Self {
             forward,

@@ -24,7 +24,7 @@ use crate::base::stamp::Stamp;
 use crate::base::text::join_some;
 use crate::doctor::forwarders;
 use crate::forward::response::{HttpResponse, Meaning};
-use crate::forward::{ConnectionStatus, Forward, ForwardRules, ReceiverKind};
+use crate::forward::{ConnectionStatus, Forward, ForwardRules, Receiver, ReceiverKind};
 use crate::present::runbook::RunbookUrl;
 use crate::shell::clock::Clock;
 use crate::shell::daemon::log;
@@ -173,18 +173,14 @@ fn forwarder(
     now: Stamp,
 ) -> Forward {
     let rules = ForwardRules { only_firing: args.only_firing, keep: args.keep };
-    let mut forward = Forward::new(names(receivers), rules, now);
+    let configured = receivers.iter().map(|http| {
+        let mut receiver = Receiver::new(http.format.kind(), http.endpoint.name.clone());
+        (receiver.fingerprint, receiver.audience) = (http.fingerprint(), http.format.audience());
+        (receiver.only_critical, receiver.runbook_url) = (args.only_critical, runbook_url.clone());
+        receiver
+    });
+    let mut forward = Forward::new(configured.collect(), rules, now);
     forward.set_host(&super::host::HOST);
-    if let Some(base) = runbook_url {
-        forward.set_runbook_url(&base);
-    }
-    if args.only_critical {
-        forward.set_only_critical();
-    }
-    for (number, receiver) in receivers.iter().enumerate() {
-        forward.set_fingerprint(number, &receiver.fingerprint());
-        forward.set_audience(number, receiver.format.audience());
-    }
     forward
 }
 

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::base::stamp::Stamp;
 use crate::forward::response::HttpResponse;
-use crate::forward::{Forward, ForwardRules, ReceiverKind, SavedForward};
+use crate::forward::{Forward, ForwardRules, Receiver, ReceiverKind, SavedForward};
 use crate::observe::inventory::Inventories;
 use crate::observe::view::SavedRuns;
 use crate::publish::history::IncidentLog;
@@ -107,7 +107,7 @@ fn released_forwarder_state_loads() {
         let (name, queue): (String, Vec<Value>) =
             serde_json::from_value(stored["waiting"][0].clone()).unwrap();
         let rules = ForwardRules { keep: Duration::from_secs(3_600), only_firing: false };
-        let mut forward = Forward::new(vec![(ReceiverKind::Webhook, name)], rules, now);
+        let mut forward = Forward::new(vec![Receiver::new(ReceiverKind::Webhook, name)], rules, now);
         forward.restore(saved, now);
         assert_eq!(forward.waiting(), queue.len());
         let again = serde_json::to_value(forward.save()).unwrap();

@@ -9,7 +9,7 @@ const CHAT: usize = 1;
 
 fn webhook_and_chat() -> Harness {
     let mut harness = Harness::new(&[ReceiverKind::Webhook; 2]);
-    harness.forward.set_audience(CHAT, ReceiverAudience::Chat);
+    harness.forward.router.receivers[CHAT].audience = ReceiverAudience::Chat;
     harness
 }
 

@@ -11,7 +11,7 @@ fn each_receiver() -> [Harness; 4] {
     ];
     receivers.map(|(kind, audience)| {
         let mut harness = Harness::new(&[kind]);
-        harness.forward.set_audience(0, audience);
+        harness.forward.router.receivers[0].audience = audience;
         harness
     })
 }

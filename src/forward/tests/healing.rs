@@ -113,7 +113,7 @@ fn offline_peer_retriggers_pagerduty_only_with_quorum() {
 #[test]
 fn reminders_are_forwarded_with_only_critical_flag() {
     let mut harness = with_audiences();
-    harness.forward.set_only_critical();
+    harness.forward.router.receivers.iter_mut().for_each(|it| it.only_critical = true);
     for (seq, reason) in [(1, Reason::Observed), (2, Reason::Updated), (3, Reason::Reminder)] {
         harness.publish(&Event { reason, ..event("a", seq, State::Firing) });
     }

@@ -162,7 +162,7 @@ fn alert_missed_by_forwarder_is_skipped_if_it_resolves_soon() {
 fn first_start_resolves_earlier_pages_only_at_pagerduty() {
     for later_peer in [None, Some("s2")] {
         let mut harness = Harness::new(&BOTH);
-        harness.forward.set_audience(0, ReceiverAudience::Pager);
+        harness.forward.router.receivers[0].audience = ReceiverAudience::Pager;
         let mut log = IncidentLog::default();
         for (second, incident) in [(1, "back"), (2, "removed")] {
             let mut event = Event {

@@ -12,9 +12,9 @@ impl Harness {
         let saved = serde_json::to_string(&self.forward.save()).unwrap();
         let kinds = [ReceiverKind::Webhook, ReceiverKind::Webhook, ReceiverKind::Alertmanager];
         self.forward = Self::new(&kinds).forward;
-        self.forward.set_audience(CHAT, ReceiverAudience::Chat);
+        self.forward.router.receivers[CHAT].audience = ReceiverAudience::Chat;
         if only_critical {
-            self.forward.set_only_critical();
+            self.forward.router.receivers.iter_mut().for_each(|it| it.only_critical = true);
         }
         self.forward.restore(serde_json::from_str(&saved).unwrap(), at(self.now));
     }

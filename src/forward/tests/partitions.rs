@@ -13,7 +13,7 @@ pub(super) fn with_audiences() -> Harness {
     AUDIENCES
         .into_iter()
         .enumerate()
-        .for_each(|(number, audience)| harness.forward.set_audience(number, audience));
+        .for_each(|(number, audience)| harness.forward.router.receivers[number].audience = audience);
     harness
 }
 

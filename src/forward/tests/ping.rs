@@ -24,7 +24,7 @@ impl Pinging {
     fn new(receivers: &[(ReceiverKind, ReceiverAudience)]) -> Self {
         let mut harness = Harness::new(&receivers.iter().map(|(kind, _)| *kind).collect::<Vec<_>>());
         for (number, (_, audience)) in receivers.iter().enumerate() {
-            harness.forward.set_audience(number, *audience);
+            harness.forward.router.receivers[number].audience = *audience;
         }
         let schedule = PingSchedule::new("service".to_owned(), at(0));
         Self { harness, schedule, pings: Vec::new(), receives_heartbeats: true }

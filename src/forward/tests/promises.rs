@@ -145,7 +145,7 @@ fn offline_peer_pages_after_restart_with_deferred_resolution() {
     harness.publish(&quorum("q", 2, State::Resolved));
     harness.beat("alerting", &[&folded], &["a"]);
     harness.restart(&[ReceiverKind::Webhook; 3], 1);
-    harness.forward.set_audience(PAGER, ReceiverAudience::Pager);
+    harness.forward.router.receivers[PAGER].audience = ReceiverAudience::Pager;
     harness.forward.hold_restored_pages(at(harness.now));
     (0..2).for_each(|_| harness.beat("alerting", &[&folded], &["a"]));
     (0..2).for_each(|_| harness.beat("alerting", &[&own], &[]));
@@ -335,7 +335,7 @@ fn queued_resolution_does_not_close_refired_alert() {
     {
         let mut harness = Harness::new(&[ReceiverKind::Webhook]);
         if only_critical {
-            harness.forward.set_only_critical();
+            harness.forward.router.receivers.iter_mut().for_each(|it| it.only_critical = true);
         }
         harness.publish(&event("a", 1, State::Firing));
         harness.event("a", 2, State::Resolved);
@@ -377,7 +377,7 @@ fn reused_event_id_gets_new_idempotency_key() {
 #[test]
 fn failed_resolution_is_dropped_if_alert_refires() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
-    harness.forward.set_audience(0, ReceiverAudience::Pager);
+    harness.forward.router.receivers[0].audience = ReceiverAudience::Pager;
     harness.publish(&event("a", 1, State::Firing));
     harness.event("a", 2, State::Resolved);
     assert!(harness.forward.poll_post(at(0)).is_some());

@@ -8,7 +8,8 @@ impl Harness {
     pub(super) fn restart(&mut self, kinds: &[ReceiverKind], after: u64) {
         let saved = serde_json::to_string(&self.forward.save()).expect("JSON");
         self.now += after;
-        let receivers = kinds.iter().enumerate().map(|(number, kind)| (*kind, format!("receiver {number}")));
+        let receivers =
+            kinds.iter().enumerate().map(|(number, kind)| Receiver::new(*kind, format!("receiver {number}")));
         self.forward = Forward::new(receivers.collect(), self.forward.rules.clone(), at(self.now));
         let lines = self.forward.restore(serde_json::from_str(&saved).expect("what was saved"), at(self.now));
         self.record_lines(lines);
@@ -120,7 +121,7 @@ fn webhooks_on_same_host_keep_own_queues() {
         let mut harness = Harness::new(&vec![ReceiverKind::Webhook; paths.len()]);
         for (number, path) in paths.iter().enumerate() {
             harness.forward.router.receivers[number].name = "webhook https://pager".to_owned();
-            harness.forward.set_fingerprint(number, path);
+            harness.forward.router.receivers[number].fingerprint = path.to_string();
         }
         harness
     };
@@ -176,7 +177,7 @@ fn pagerduty_gets_resolutions_but_no_warnings() {
         ("overdue", 5, State::Resolved, Severity::Warning),
     ] {
         harness.restart(&[ReceiverKind::Webhook], 1);
-        harness.forward.set_audience(0, ReceiverAudience::Pager);
+        harness.forward.router.receivers[0].audience = ReceiverAudience::Pager;
         harness.forward.handle_event(
             &Event { severity, ..event(incident, seq, state) },
             "{}",

@@ -8,7 +8,9 @@ const KINDS: [ReceiverKind; 2] = [ReceiverKind::Alertmanager, ReceiverKind::Webh
 
 fn linking(base: &str) -> Harness {
     let mut harness = Harness::new(&KINDS);
-    harness.forward.set_runbook_url(&RunbookUrl::new(base));
+    for receiver in &mut harness.forward.router.receivers {
+        receiver.runbook_url = Some(RunbookUrl::new(base));
+    }
     harness
 }
 

@@ -344,7 +344,7 @@ fn flapping_connection_neither_delays_nor_repeats_page() {
 #[test]
 fn alert_reopens_after_forged_resolution() {
     let mut harness = Harness::new(&[ReceiverKind::Webhook]);
-    harness.forward.set_audience(0, ReceiverAudience::Pager);
+    harness.forward.router.receivers[0].audience = ReceiverAudience::Pager;
     let open = event("a", 1, State::Firing);
     harness.event("a", 1, State::Firing);
     harness.run(10, &[&open], |_| OK);

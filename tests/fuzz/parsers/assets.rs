@@ -9,7 +9,7 @@ use crate::base::stamp::Stamp;
 use crate::decide::impact;
 use crate::decide::requests::Request;
 use crate::decide::stop_gate::{Safety, StopRequest, fixture};
-use crate::forward::{Forward, ForwardRules, ReceiverKind};
+use crate::forward::{Forward, ForwardRules, Receiver, ReceiverKind};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::observe::asset_snapshot::{ApiReply, AssetListReply, AssetSnapshot, Gateways, TargetServer};
 use crate::observe::gate_reports::{GateReport, LastGateReports};
@@ -113,7 +113,7 @@ pub(super) fn document(_: &[u8], input: &[u8]) -> bool {
         serde_json::from_slice::<GateReport>(input).map(|report| gate_reports.record(report, now)),
         serde_json::from_slice(input).map(|log| incidents(log, now)),
         serde_json::from_slice(input).map(|saved| {
-            let receivers = vec![(ReceiverKind::Webhook, "hook".to_owned())];
+            let receivers = vec![Receiver::new(ReceiverKind::Webhook, "hook".to_owned())];
             let mut forward =
                 Forward::new(receivers, ForwardRules { only_firing: false, keep: SECOND * 60 }, now);
             forward.restore(saved, now);

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::node::stamp;
 use super::story::Story;
 use crate::forward::response::HttpResponse;
-use crate::forward::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SavedForward};
+use crate::forward::{Forward, ForwardRules, Post, Receiver, ReceiverAudience, ReceiverKind, SavedForward};
 use crate::message::Heartbeat;
 use crate::publish::event::Outgoing;
 
@@ -76,11 +76,13 @@ impl Story {
     /// Starts a forwarder on the host of a watcher.
     pub(super) fn start_forwarder(&mut self, host: usize, saved: Option<SavedForward>) {
         let now = stamp(self.now, self.nodes[host].skew);
-        let receivers =
-            PAGERS.iter().map(|audience| (ReceiverKind::Webhook, format!("{audience:?}"))).collect();
+        let receivers = PAGERS.map(|audience| {
+            let mut receiver = Receiver::new(ReceiverKind::Webhook, format!("{audience:?}"));
+            receiver.audience = audience;
+            receiver
+        });
         let rules = ForwardRules { only_firing: false, keep: Duration::from_secs(3_600) };
-        let mut forward = Forward::new(receivers, rules, now);
-        PAGERS.into_iter().enumerate().for_each(|(number, audience)| forward.set_audience(number, audience));
+        let mut forward = Forward::new(receivers.into(), rules, now);
         if let Some(saved) = saved {
             forward.restore(saved, now);
             forward.hold_restored_pages(now);

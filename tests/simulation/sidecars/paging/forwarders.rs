@@ -46,13 +46,13 @@ impl Site {
     pub(super) fn start_forwarder(&mut self, host: usize) {
         let now = self.stamp(host);
         self.judge.started_at.insert(host, self.story.now);
-        let receivers = Receiver::ALL.map(|receiver| (receiver.kind(), format!("{receiver:?}")));
+        let receivers = Receiver::ALL.map(|it| {
+            let mut receiver = crate::forward::Receiver::new(it.kind(), format!("{it:?}"));
+            (receiver.fingerprint, receiver.audience) = (format!("{it:?}"), it.audience());
+            receiver
+        });
         let rules = ForwardRules { only_firing: false, keep: Duration::from_millis(self.setup.keep as u64) };
         let mut forward = Forward::new(receivers.into(), rules, now);
-        for (number, receiver) in Receiver::ALL.into_iter().enumerate() {
-            forward.set_fingerprint(number, &format!("{receiver:?}"));
-            forward.set_audience(number, receiver.audience());
-        }
         if let Some(saved) = &self.forwarders[host].state_file {
             forward.restore(serde_json::from_str(saved).unwrap(), now);
             forward.hold_restored_pages(now);
