@@ -83,6 +83,7 @@ mod systems;
 pub(crate) mod template;
 pub(crate) mod webhook;
 
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -243,9 +244,9 @@ impl Forward {
         if is_open && event.recovered_at.is_some() {
             return Vec::new();
         }
-        let mut lines = self.deduplicate(event, raw, self.arrival_of(event, now), now);
-        lines.extend(self.router.send_due_resolutions(None, &mut self.systems, now));
-        lines
+        self.deduplicate(event, raw, self.arrival_of(event, now), now);
+        self.router.send_due_resolutions(None, &mut self.systems, now);
+        take(&mut self.router.lines)
     }
 
     fn arrival_of(&self, event: &Event, now: Stamp) -> Arrival {
@@ -259,13 +260,14 @@ impl Forward {
         }
     }
 
-    fn deduplicate(&mut self, event: &Event, raw: &str, arrival: Arrival, now: Stamp) -> Vec<Line> {
+    fn deduplicate(&mut self, event: &Event, raw: &str, arrival: Arrival, now: Stamp) {
         let before = match self.systems.incidents.event(event, self.systems.uptime(now)) {
             Novelty::News { before } => before,
-            Novelty::Duplicate => return Vec::new(),
+            Novelty::Duplicate => return,
             Novelty::Invalid => {
                 let text = format!("ignoring an event with invalid seq {}", event.seq);
-                return vec![Line::warn(text).hint("check who else publishes on these subjects")];
+                self.router.lines.push(Line::warn(text).hint("check who else publishes on these subjects"));
+                return;
             }
         };
         let mut notification = Notification { before, ..Notification::of_event(event, raw, now) };
@@ -274,12 +276,13 @@ impl Forward {
         } else if event.state == State::Resolved {
             self.systems.record_resolution(&AlertSubject::of(&notification.identity), now);
         }
-        self.router.hold_if_late(notification, arrival, &mut self.systems, now)
+        self.router.hold_if_late(notification, arrival, &mut self.systems, now);
     }
 
     /// Queues a test alert for all receivers.
     pub(crate) fn test(&mut self, now: Stamp) -> Vec<Line> {
-        self.router.fan_out(Notification::of_test(now), &mut self.systems, now)
+        self.router.fan_out(Notification::of_test(now), &mut self.systems, now);
+        take(&mut self.router.lines)
     }
 
     /// Handles a received heartbeat.
@@ -290,19 +293,17 @@ impl Forward {
             (it.incidents.expected(), system)
         };
         let before = saved(&self.systems);
-        let lines = if blind::handle_if_blind(heartbeat, &mut self.systems, now) {
-            Vec::new()
-        } else {
-            self.apply_heartbeat(heartbeat, now)
-        };
+        if !blind::handle_if_blind(heartbeat, &mut self.systems, now) {
+            self.apply_heartbeat(heartbeat, now);
+        }
         self.router.revision += u64::from(saved(&self.systems) != before);
         self.systems.forget_evidence(self.are_heartbeats_denied, self.rules.keep, now);
-        lines
+        take(&mut self.router.lines)
     }
 
     /// Updates the open alerts from a heartbeat. Heartbeats from a watcher that has lost sight of all peers
     /// go to `handle_if_blind` instead.
-    fn apply_heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
+    fn apply_heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) {
         let uptime = self.systems.uptime(now);
         let learned = self.systems.incidents.heartbeat(heartbeat, uptime);
         let mut answering = heartbeat.groups.iter().filter_map(|group| group.answering.zip(group.size));
@@ -312,7 +313,7 @@ impl Forward {
         for listed in &heartbeat.active {
             self.router.alerts.set_system(&listed.incident, &heartbeat.system);
         }
-        let mut lines = self.record_system_watched(heartbeat, &learned, now);
+        self.record_system_watched(heartbeat, &learned, now);
         // Resolutions wait for a fresh heartbeat from their system. If the system's ID has changed, none will
         // arrive under the old ID, so stop waiting for it.
         self.systems.forget_evidence(self.are_heartbeats_denied, self.rules.keep, now);
@@ -323,50 +324,46 @@ impl Forward {
             // duplicate.
             let may_be_known = before == Some(State::Resolved) || incident.state == State::Resolved;
             let missed = if may_be_known { missed.with_unique_id(now) } else { missed };
-            lines.extend(self.router.hold_if_late(missed, Arrival::AfterGap, &mut self.systems, now));
+            self.router.hold_if_late(missed, Arrival::AfterGap, &mut self.systems, now);
         }
         let Heartbeat { system, monitor, timestamp, .. } = heartbeat;
         if !self.systems.incidents.is_late(system, &monitor.instance, timestamp, uptime) {
             let watched = self.systems.record_heartbeat(heartbeat, now);
             self.router.deferred.count_wait(heartbeat, watched, &self.systems, now);
-            lines.extend(self.router.reconcile(heartbeat, &mut self.systems, now));
+            self.router.reconcile(heartbeat, &mut self.systems, now);
         }
-        lines
     }
 
     /// Resolves `MetawatchQuiet` for a heartbeat's system, and for the systems that are gone.
-    fn record_system_watched(&mut self, heartbeat: &Heartbeat, learned: &Learned, now: Stamp) -> Vec<Line> {
-        let mut lines = Vec::new();
+    fn record_system_watched(&mut self, heartbeat: &Heartbeat, learned: &Learned, now: Stamp) {
         for resolution in self.silence.record_system_watched(heartbeat, learned, &mut self.systems, now) {
-            lines.push(Line::warn("heartbeats have resumed"));
-            lines.extend(self.router.defer_resolution(resolution.into(), &mut self.systems, now));
+            self.router.lines.push(Line::warn("heartbeats have resumed"));
+            self.router.defer_resolution(resolution.into(), &mut self.systems, now);
         }
-        lines.extend(self.forget_systems(&heartbeat.system, now));
+        self.forget_systems(&heartbeat.system, now);
         if learned.too_many {
             let text = "too many systems publish on these subjects, so some are ignored".to_owned();
-            lines.push(Line::warn(text).hint("use --prefix to listen to fewer systems"));
+            self.router.lines.push(Line::warn(text).hint("use --prefix to listen to fewer systems"));
         }
         if let Some(other_sender) = &learned.other_sender {
-            lines.push(Line::warn(crate::present::report::lines::other_sender(other_sender)));
+            self.router.lines.push(Line::warn(crate::present::report::lines::other_sender(other_sender)));
         }
-        lines
     }
 
     /// Resolves the alerts of systems that were renamed or removed. `live` has just sent a heartbeat.
-    fn forget_systems(&mut self, live: &SystemKey, now: Stamp) -> Vec<Line> {
+    fn forget_systems(&mut self, live: &SystemKey, now: Stamp) {
         let gone = self.systems.gone(live, self.rules.keep, now);
         if gone.is_empty() {
-            return Vec::new();
+            return;
         }
-        let mut lines = self.expire_alerts(now);
+        self.expire_alerts(now);
         for (system, last) in gone {
             let state = self.systems.entry(&system);
             (state.silence, state.evidence) = (None, None);
             let resolution = Notification::of_gone(self.systems.heartbeat_gap(system, now), last, now);
-            lines.push(Line::warn(resolution.summary()));
-            lines.extend(self.router.fan_out(resolution.after_firing(), &mut self.systems, now));
+            self.router.lines.push(Line::warn(resolution.summary()));
+            self.router.fan_out(resolution.after_firing(), &mut self.systems, now);
         }
-        lines
     }
 
     /// Whether to query the watchers' incident history for missed events now. Call this before passing the
@@ -387,22 +384,20 @@ impl Forward {
             return Vec::new();
         };
         self.router.revision += u64::from(is_first);
-        let mut lines = Vec::new();
         for record in reply.incidents.iter().filter(|record| !record.end_unknown) {
             if record.lasted_until(since)
                 || self.router.alerts.open_incidents().contains_key(&record.incident)
             {
-                lines.extend(self.replay(record, now));
+                self.replay(record, now);
             } else if is_first {
                 orphans::record_earlier_page(record, &mut self.systems, now);
             }
         }
-        lines.extend(self.router.send_due_resolutions(None, &mut self.systems, now));
-        lines
+        self.router.send_due_resolutions(None, &mut self.systems, now);
+        take(&mut self.router.lines)
     }
 
-    fn replay(&mut self, record: &IncidentRecord, now: Stamp) -> Vec<Line> {
-        let mut lines = Vec::new();
+    fn replay(&mut self, record: &IncidentRecord, now: Stamp) {
         for raw in record.events.values() {
             let event = serde_json::from_str::<Event>(raw.get()).ok();
             let Some(event) = event.filter(|event| !self.systems.incidents.is_past(event)) else { continue };
@@ -423,24 +418,23 @@ impl Forward {
                 }
                 (false, _) => Arrival::AlreadyOver,
             };
-            lines.extend(self.deduplicate(&event, raw.get(), arrival, now));
+            self.deduplicate(&event, raw.get(), arrival, now);
         }
-        lines
     }
 
     /// Runs the timers that are due. The caller must first pass in all messages that have already arrived, or
     /// an unread heartbeat could be reported as missing.
     pub(crate) fn handle_timeout(&mut self, now: Stamp) -> Vec<Line> {
         let expected = self.systems.incidents.expected();
-        let mut lines = self.report_missing_heartbeats(now);
+        self.report_missing_heartbeats(now);
         self.router.revision += u64::from(self.systems.incidents.expected() != expected);
         self.router.revision += u64::from(self.restored_until.take_if(|at| now.has_reached(*at)).is_some());
-        lines.extend(self.router.release_overdue(&mut self.systems, now));
-        lines.extend(self.expire_alerts(now));
+        self.router.release_overdue(&mut self.systems, now);
+        self.expire_alerts(now);
         self.systems.forget_evidence(self.are_heartbeats_denied, self.rules.keep, now);
-        lines.extend(self.router.send_unwatched_resolutions(&mut self.systems, now));
+        self.router.send_unwatched_resolutions(&mut self.systems, now);
         self.router.alerts.forget_resolved(&mut self.router.receivers, now);
-        lines
+        take(&mut self.router.lines)
     }
 
     /// Returns the time at which `MetawatchQuiet` fires unless a heartbeat arrives first.
@@ -449,11 +443,10 @@ impl Forward {
         Some(self.systems.started.plus(overdue))
     }
 
-    fn report_missing_heartbeats(&mut self, now: Stamp) -> Vec<Line> {
-        let mut lines = Vec::new();
+    fn report_missing_heartbeats(&mut self, now: Stamp) {
         for (alert, has_new_cause) in self.silence.resend(&mut self.systems, now) {
             if has_new_cause {
-                lines.extend(self.router.defer_resolution(alert.into(), &mut self.systems, now));
+                self.router.defer_resolution(alert.into(), &mut self.systems, now);
             } else {
                 self.router.enqueue_at_pagers(&alert, now);
             }
@@ -461,17 +454,17 @@ impl Forward {
         if self.quiet_at().is_some_and(|at| now.has_reached(at)) {
             self.router.alerts.stop_repeating_resolutions(&mut self.router.receivers);
             for (alert, line) in self.silence.fire(&mut self.systems, now) {
-                lines.push(line);
-                lines.extend(self.router.defer_resolution(alert.into(), &mut self.systems, now));
+                self.router.lines.push(line);
+                self.router.defer_resolution(alert.into(), &mut self.systems, now);
             }
         }
-        lines
     }
 
     /// Resolves the alerts of the systems that have been unmonitored for `--keep`.
-    fn expire_alerts(&mut self, now: Stamp) -> Vec<Line> {
-        let expired = self.systems.take_expired(self.rules.keep, now);
-        expired.iter().flat_map(|system| self.router.expire(system, &mut self.systems, now)).collect()
+    fn expire_alerts(&mut self, now: Stamp) {
+        for system in self.systems.take_expired(self.rules.keep, now) {
+            self.router.expire(&system, &mut self.systems, now);
+        }
     }
 
     /// Returns the next post for any receiver that is not busy, and marks it as in flight.

@@ -115,29 +115,29 @@ impl Alerts {
     }
 
     /// Opens or updates an incident and its alert. `since` is the start time of an alert that isn't open yet.
+    /// Returns a warning when the limit on open incidents is first exceeded.
     pub(super) fn upsert(
         &mut self,
         notification: Notification,
         since: Stamp,
         receivers: &mut [Receiver],
         now: Stamp,
-    ) -> Vec<Line> {
+    ) -> Option<Line> {
         let identity = notification.identity;
         if self.open_incidents.get(&notification.incident).is_some_and(|known| known.identity != identity) {
             self.remove_incident(&notification.incident, now);
         }
         let crowded = self.open_incidents.len() >= ALERTS_MAX
             && !self.open_incidents.contains_key(&notification.incident);
-        let mut lines = Vec::new();
-        if crowded && !self.logged_full {
+        let warning = (crowded && !self.logged_full).then(|| {
             let text = format!(
                 "more than {ALERTS_MAX} alerts are open, so the least severe are not sent to Alertmanager"
             );
-            lines.push(Line::warn(text).hint("use --prefix to listen to fewer systems"));
-        }
+            Line::warn(text).hint("use --prefix to listen to fewer systems")
+        });
         self.logged_full = crowded || (self.logged_full && self.open_incidents.len() >= ALERTS_MAX);
         if crowded && !self.evict_less_urgent(&identity, now) {
-            return lines;
+            return warning;
         }
         if self.alerts.len() >= ALERTS_MAX && !self.alerts.contains_key(&identity) {
             self.make_room(receivers);
@@ -161,7 +161,7 @@ impl Alerts {
         // get every update, so an update must not postpone the re-trigger.
         let posted_at = self.open_incidents.get(&notification.incident).map_or(now, |known| known.posted_at);
         self.open_incidents.insert(notification.incident, OpenIncident { posted_at, ..open });
-        lines
+        warning
     }
 
     /// Drops the resolution of a page that we have never posted. It would only open the page's group in

@@ -23,6 +23,8 @@ pub(super) struct NotificationRouter {
     pub(super) receivers: Vec<Receiver>,
     /// Incremented by every change that should be written to the state file.
     pub(super) revision: u64,
+    /// The log lines that `Forward` has yet to return to its caller.
+    pub(super) lines: Vec<Line>,
 }
 
 impl NotificationRouter {
@@ -37,28 +39,30 @@ impl NotificationRouter {
         arrival: Arrival,
         systems: &mut Systems,
         now: Stamp,
-    ) -> Vec<Line> {
+    ) {
         self.revision += 1;
         let is_page = self.alerts.is_page(&notification.incident);
-        let batch = self.held.hold_if_late(notification, arrival, is_page, systems.uptime(now), now);
-        batch.map_or_default(|batch| self.defer_resolution(batch, systems, now))
+        if let Some(batch) = self.held.hold_if_late(notification, arrival, is_page, systems.uptime(now), now)
+        {
+            self.defer_resolution(batch, systems, now);
+        }
     }
 
     /// Releases the held notifications whose deadline has passed.
-    pub(super) fn release_overdue(&mut self, systems: &mut Systems, now: Stamp) -> Vec<Line> {
-        let overdue = self.held.release_overdue(systems.uptime(now), now);
-        overdue.into_iter().flat_map(|batch| self.defer_resolution(batch, systems, now)).collect()
+    pub(super) fn release_overdue(&mut self, systems: &mut Systems, now: Stamp) {
+        for batch in self.held.release_overdue(systems.uptime(now), now) {
+            self.defer_resolution(batch, systems, now);
+        }
     }
 
     /// Passes a batch to `fan_out`, unless it resolves a lost quorum or `MetawatchQuiet`, or must wait behind
     /// such a resolution.
-    pub(super) fn defer_resolution(&mut self, batch: Batch, systems: &mut Systems, now: Stamp) -> Vec<Line> {
+    pub(super) fn defer_resolution(&mut self, batch: Batch, systems: &mut Systems, now: Stamp) {
         self.revision += 1;
-        let Some(batch) = self.deferred.defer(batch, &self.alerts) else { return Vec::new() };
+        let Some(batch) = self.deferred.defer(batch, &self.alerts) else { return };
         // If the incident pages again, its deferred resolution must go first.
-        let mut lines = self.send_deferred(&batch.last.incident, systems, now);
-        lines.extend(self.fan_out_batch(batch, systems, now));
-        lines
+        self.send_deferred(&batch.last.incident, systems, now);
+        self.fan_out_batch(batch, systems, now);
     }
 
     /// Sends each deferred resolution once the remaining faults have their own pages. `heartbeat`, if given,
@@ -68,57 +72,45 @@ impl NotificationRouter {
         heartbeat: Option<&Heartbeat>,
         systems: &mut Systems,
         now: Stamp,
-    ) -> Vec<Line> {
-        let due = self.coverage().due(heartbeat, systems, now);
-        let lines = due.iter().flat_map(|incident| self.send_deferred(incident, systems, now)).collect();
+    ) {
+        for incident in self.coverage().due(heartbeat, systems, now) {
+            self.send_deferred(&incident, systems, now);
+        }
         self.deferred.pause_repetitions(&mut self.alerts, &self.held, now);
-        lines
     }
 
     /// Sends the due resolutions of systems from which no heartbeat is expected.
-    pub(super) fn send_unwatched_resolutions(&mut self, systems: &mut Systems, now: Stamp) -> Vec<Line> {
-        let due = self.coverage().due_unwatched(systems, now);
-        due.iter().flat_map(|incident| self.send_deferred(incident, systems, now)).collect()
+    pub(super) fn send_unwatched_resolutions(&mut self, systems: &mut Systems, now: Stamp) {
+        for incident in self.coverage().due_unwatched(systems, now) {
+            self.send_deferred(&incident, systems, now);
+        }
     }
 
     /// Sends an incident's deferred resolution, if it has one.
-    pub(super) fn send_deferred(&mut self, incident: &str, systems: &mut Systems, now: Stamp) -> Vec<Line> {
-        let Some((batch, later)) = self.deferred.take(incident) else { return Vec::new() };
-        let mut lines = self.fan_out_batch(batch, systems, now);
-        lines.extend(later.into_iter().flat_map(|notification| self.fan_out(notification, systems, now)));
-        lines
+    pub(super) fn send_deferred(&mut self, incident: &str, systems: &mut Systems, now: Stamp) {
+        let Some((batch, later)) = self.deferred.take(incident) else { return };
+        self.fan_out_batch(batch, systems, now);
+        later.into_iter().for_each(|notification| self.fan_out(notification, systems, now));
     }
 
-    fn fan_out_batch(
-        &mut self,
-        Batch { earlier, last }: Batch,
-        systems: &mut Systems,
-        now: Stamp,
-    ) -> Vec<Line> {
+    fn fan_out_batch(&mut self, Batch { earlier, last }: Batch, systems: &mut Systems, now: Stamp) {
         let identity =
             |alerts: &Alerts| alerts.open_incidents().get(&last.incident).map(|open| open.identity.clone());
         let posted = identity(&self.alerts);
-        let mut lines: Vec<Line> =
-            earlier.into_iter().flat_map(|notification| self.fan_out(notification, systems, now)).collect();
+        earlier.into_iter().for_each(|notification| self.fan_out(notification, systems, now));
         let unposted = identity(&self.alerts).filter(|identity| posted.as_ref() != Some(identity));
         let is_already_over = last.is_already_over;
-        lines.extend(self.fan_out(last, systems, now));
+        self.fan_out(last, systems, now);
         if let Some(identity) = unposted {
             if is_already_over {
                 self.alerts.fire_as_brief_warning(&identity, now);
             }
             self.alerts.drop_needless_resolution(&identity, &mut self.receivers);
         }
-        lines
     }
 
     /// Applies a notification to the open alerts, and offers it to every receiver.
-    pub(super) fn fan_out(
-        &mut self,
-        notification: Notification,
-        systems: &mut Systems,
-        now: Stamp,
-    ) -> Vec<Line> {
+    pub(super) fn fan_out(&mut self, notification: Notification, systems: &mut Systems, now: Stamp) {
         self.revision += 1;
         let open = self.alerts.open_incidents().get(&notification.incident);
         let relevance = Relevance::of(&notification, open.map(|it| &it.identity), self.only_firing);
@@ -128,20 +120,17 @@ impl NotificationRouter {
             .for_each(|receiver| receiver.enqueue_if_wanted(&notification, relevance, now));
         match notification.state {
             State::Resolved => self.close(notification, systems, now),
-            State::Firing | State::Suspected if relevance.is_wanted => {
-                return self.open(notification, systems, now);
-            }
+            State::Firing | State::Suspected if relevance.is_wanted => self.open(notification, systems, now),
             State::Firing | State::Suspected => {}
         }
-        Vec::new()
     }
 
     /// Adds an incident to the open alerts, or updates it.
-    fn open(&mut self, notification: Notification, systems: &Systems, now: Stamp) -> Vec<Line> {
+    fn open(&mut self, notification: Notification, systems: &Systems, now: Stamp) {
         // Alertmanager counts `group_wait` from `startsAt`, so a recurring fault needs a new start time.
         let reopened_at = systems.incidents.reopened_at(&notification.incident);
         let since = reopened_at.map_or(notification.since, |at| parse_time_or_now(at, now));
-        self.alerts.upsert(notification, since, &mut self.receivers, now)
+        self.lines.extend(self.alerts.upsert(notification, since, &mut self.receivers, now));
     }
 
     /// Removes a resolved incident from the open alerts.
@@ -180,20 +169,14 @@ impl NotificationRouter {
     ///
     /// Core NATS delivers at most once, so a forwarder that only relayed events could miss a page or leave it
     /// open. There is only a difference if an event was missed or dropped, or if a receiver is new.
-    pub(super) fn reconcile(
-        &mut self,
-        heartbeat: &Heartbeat,
-        systems: &mut Systems,
-        now: Stamp,
-    ) -> Vec<Line> {
+    pub(super) fn reconcile(&mut self, heartbeat: &Heartbeat, systems: &mut Systems, now: Stamp) {
         for posted in self.receivers.iter_mut().filter_map(|receiver| receiver.backlog.states_mut()) {
             posted.last_heartbeat_at = Some(now);
         }
-        let mut lines = Vec::new();
         for listed in &heartbeat.active {
             let notification = || Notification::of_incident(listed, heartbeat, now);
             if self.has_expired(listed, systems) {
-                lines.extend(self.open(notification(), systems, now));
+                self.open(notification(), systems, now);
                 // Nothing has changed if too many alerts are open.
                 self.revision += u64::from(self.alerts.open_incidents().contains_key(&listed.incident));
             }
@@ -202,16 +185,15 @@ impl NotificationRouter {
                 // original ID while the alert was only a symptom of a lost quorum, and would drop the page as
                 // a duplicate.
                 let page = notification().with_unique_id(now).after_firing();
-                lines.extend(self.defer_resolution(page.into(), systems, now));
+                self.defer_resolution(page.into(), systems, now);
             }
             if self.alerts.is_page(&listed.incident) && !self.deferred.contains(&listed.incident) {
                 self.post_missing_page(notification(), heartbeat.shows_quorum_of(&listed.group), now);
             }
         }
-        lines.extend(self.send_due_resolutions(Some(heartbeat), systems, now));
+        self.send_due_resolutions(Some(heartbeat), systems, now);
         self.post_missing_resolutions(heartbeat, systems, now);
         self.resolve_orphans(heartbeat, systems, now);
-        lines
     }
 
     /// Whether the heartbeat lists an alert that we closed because no heartbeats arrived for `--keep`.
@@ -265,29 +247,28 @@ impl NotificationRouter {
     /// Resolves the open alerts of an unmonitored system at every receiver, except for `MetawatchQuiet`. If a
     /// cluster is decommissioned together with its watchers, no resolution is ever published, so its pages
     /// would otherwise stay open forever.
-    pub(super) fn expire(&mut self, system: &SystemKey, systems: &mut Systems, now: Stamp) -> Vec<Line> {
+    pub(super) fn expire(&mut self, system: &SystemKey, systems: &mut Systems, now: Stamp) {
         let open = self.alerts.open_incidents().iter();
         let over = open.filter(|(_, open)| open.system == *system && !open.identity.is_quiet());
         let over: Vec<String> = over.map(|(incident, _)| incident.clone()).collect();
         if over.is_empty() {
-            return Vec::new();
+            return;
         }
         self.revision += 1;
         let text = format!(
             "closing {} open alerts without a confirmed recovery, because no watcher is reporting on them",
             over.len()
         );
-        let mut lines = vec![Line::warn(text).hint("--keep sets how long they stay open")];
+        self.lines.push(Line::warn(text).hint("--keep sets how long they stay open"));
         for incident in over {
-            lines.extend(self.send_deferred(&incident, systems, now));
+            self.send_deferred(&incident, systems, now);
             let open = self.alerts.open_incidents().get(&incident).zip(systems.incidents.get(&incident));
             match open.map(|(open, known)| {
                 Notification::of_expired(known, &open.identity, &open.system, &systems.name_of(system), now)
             }) {
-                Some(resolution) => lines.extend(self.fan_out(resolution.after_firing(), systems, now)),
+                Some(resolution) => self.fan_out(resolution.after_firing(), systems, now),
                 None => self.alerts.remove_incident(&incident, now),
             }
         }
-        lines
     }
 }
