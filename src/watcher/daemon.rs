@@ -45,7 +45,7 @@ use crate::publish::outbox::Outbox;
 use crate::publish::replicated_state::ReplicatedState;
 use crate::publish::system::SystemId;
 pub(crate) use crate::watcher::election::AuxState;
-use crate::watcher::election::{PeerMessage, Role, WatcherIdentity};
+use crate::watcher::election::{Election, PeerMessage, Role, WatcherIdentity};
 pub(crate) use aux_state::AuxStateContents;
 use aux_state::{AuxDocuments, AuxStateWrites};
 use coordinator::Coordinator;
@@ -171,9 +171,8 @@ impl Daemon {
         let Monitor { name, instance, .. } = settings.monitor.clone();
         let me = WatcherIdentity::new(instance, name, now.wall_ns());
         let known = restored.clone().unwrap_or_default();
-        let mut coordinator = Coordinator::new(me, settings.rules.interval, &settings.prefix, known, now);
-        let aux_state_writes = AuxStateWrites::restore(aux_states, coordinator.election.aux_states());
-        let sender = OutboxSender::new(mode, shared, &settings.prefix);
+        let mut election = Election::new(me, settings.rules.interval, known, now);
+        let aux_state_writes = AuxStateWrites::restore(aux_states, election.aux_states());
         let mut history = History::default();
         history.retire(config.retired, now);
         if config.has_new_addresses {
@@ -182,10 +181,10 @@ impl Daemon {
         let Config { planned_grace, inventory, .. } = config;
         let options = Options { system, planned_grace, inventory, history, ..Options::default() };
         let mut daemon = Self {
-            pipeline: Pipeline::with_options(settings, options),
             gate_reports: LastGateReports::default(),
-            coordinator,
-            sender,
+            coordinator: Coordinator::new(election, &settings.prefix, now),
+            sender: OutboxSender::new(mode, shared, &settings.prefix),
+            pipeline: Pipeline::with_options(settings, options),
             persistence: Persistence::new(persistent),
             aux_state_writes,
             timeout,
@@ -262,7 +261,7 @@ impl Daemon {
 
     /// This watcher's election, which holds its replicated state.
     #[cfg(test)]
-    pub(crate) fn election(&self) -> &crate::watcher::election::Election {
+    pub(crate) fn election(&self) -> &Election {
         &self.coordinator.election
     }
 

@@ -13,7 +13,7 @@ use crate::base::text::printable;
 use crate::pipeline::Pipeline;
 use crate::publish::outbox::Outbox;
 use crate::publish::replicated_state::ReplicatedState;
-use crate::watcher::election::{Election, Notice, PeerMessage, Role, StateUpdate, WatcherIdentity};
+use crate::watcher::election::{Election, Notice, PeerMessage, Role, StateUpdate};
 
 /// After this many consecutive epochs without any reply, the active watcher lets a standby take over.
 const BLIND_EPOCHS: u32 = 2;
@@ -57,16 +57,9 @@ pub(super) struct Coordinator {
 }
 
 impl Coordinator {
-    /// Creates a watcher that knows of no others yet.
-    pub(super) fn new(
-        me: WatcherIdentity,
-        interval: Duration,
-        prefix: &str,
-        restored: ReplicatedState,
-        now: Stamp,
-    ) -> Self {
+    pub(super) fn new(election: Election, prefix: &str, now: Stamp) -> Self {
         Self {
-            election: Election::new(me, interval, restored, now),
+            election,
             subjects: format!("{prefix}.watcher."),
             heartbeats: format!("{prefix}.heartbeat"),
             alerts_disconnected_since: Some(now),

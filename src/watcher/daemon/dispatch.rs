@@ -68,7 +68,7 @@ impl PublishPermission {
 }
 
 /// The outbox, and the state of the connection that its events go over.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct OutboxSender {
     /// The events that wait for delivery.
     pub(crate) outbox: Outbox,
@@ -99,22 +99,7 @@ pub(crate) struct OutboxSender {
 impl OutboxSender {
     /// Creates a sender with an empty outbox. `shared`: alerts go over the polling connection.
     pub(crate) fn new(mode: Mode, shared: bool, prefix: &str) -> Self {
-        Self {
-            outbox: Outbox::new(OUTBOX_MAX),
-            mode,
-            shared,
-            prefix: prefix.to_owned(),
-            connection: AlertLink::default(),
-            busy: false,
-            alerts: PublishPermission::default(),
-            heartbeats: PublishPermission::default(),
-            warned_critical: false,
-            paused: None,
-            stopped: None,
-            logged: None,
-            warned_small: false,
-            shortened: 0,
-        }
+        Self { outbox: Outbox::new(OUTBOX_MAX), mode, shared, prefix: prefix.to_owned(), ..Self::default() }
     }
 
     /// Adds a new event. If a server has just stopped, the event is published twice, because that server's

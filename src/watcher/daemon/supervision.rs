@@ -43,63 +43,53 @@ impl Progress {
     }
 }
 
-/// What the service manager has been sent so far.
-#[derive(Clone, Debug, Default)]
-struct ReportedState {
-    ready: bool,
-    stopping: bool,
-    status: String,
-    /// When the watcher was last checked for being stuck.
-    checked_at: Option<Stamp>,
-}
-
 /// Decides what to report to the service manager.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Supervision {
     /// The timeout of the service manager's watchdog, if it has one.
     watchdog: Option<Duration>,
-    reported: ReportedState,
+    reported_ready: bool,
+    reported_stopping: bool,
+    reported_status: String,
+    /// When the watcher was last checked for being stuck.
+    checked_at: Option<Stamp>,
 }
 
 impl Supervision {
     /// Creates a reporter. `watchdog` is the timeout of the service manager's watchdog, if it has one.
     pub(crate) fn new(watchdog: Option<Duration>) -> Self {
-        Self { watchdog, reported: ReportedState::default() }
+        Self { watchdog, ..Self::default() }
     }
 
     /// Passes the `sd_notify` message that is due, if any, to `send`. If `send` returns false, the message is
     /// repeated next time.
     pub(crate) fn tell(&mut self, progress: &Progress, now: Stamp, send: impl FnOnce(&str) -> bool) {
         let mut message = String::new();
-        let mut reported = self.reported.clone();
-        if progress.ready && !reported.ready {
-            reported.ready = true;
+        let became_ready = progress.ready && !self.reported_ready;
+        if became_ready {
             message.push_str("READY=1\n");
         }
-        if progress.stopping && !reported.stopping {
-            reported.stopping = true;
+        if progress.stopping && !self.reported_stopping {
             message.push_str("STOPPING=1\n");
         }
         let status: String = printable(&progress.status).chars().take(STATUS_MAX).collect();
-        if status != reported.status {
+        if status != self.reported_status {
             message.push_str(&format!("STATUS={status}\n"));
-            reported.status = status;
         }
-        let due = self.due().is_none_or(|due| now.has_reached(due)) || reported.ready != self.reported.ready;
-        if due {
-            if progress.works && !reported.ready {
+        if became_ready || self.due().is_none_or(|due| now.has_reached(due)) {
+            if progress.works && !progress.ready && !self.reported_ready {
                 message.push_str(&format!("EXTEND_TIMEOUT_USEC={}\n", START_EXTENDED_BY.as_micros()));
             }
             if progress.works && self.watchdog.is_some() {
                 message.push_str("WATCHDOG=1\n");
             }
-            reported.checked_at = Some(now);
+            // Record the attempt even if it fails, or `due` would stay in the past and the main loop would spin.
+            self.checked_at = Some(now);
         }
-        if message.is_empty() || send(&message) {
-            self.reported = reported;
-        } else {
-            // Record the failed attempt, or `due` would stay in the past and the main loop would spin.
-            self.reported.checked_at = reported.checked_at;
+        if !message.is_empty() && send(&message) {
+            self.reported_ready |= progress.ready;
+            self.reported_stopping |= progress.stopping;
+            self.reported_status = status;
         }
     }
 
@@ -108,8 +98,8 @@ impl Supervision {
     pub(crate) fn due(&self) -> Option<Stamp> {
         let feeding = self.watchdog.map(|timeout| timeout / WATCHDOG_PINGS_PER_TIMEOUT);
         let every =
-            feeding.into_iter().chain((!self.reported.ready).then_some(START_REPORTED_EVERY)).min()?;
-        self.reported.checked_at.map(|checked_at| checked_at.plus(every))
+            feeding.into_iter().chain((!self.reported_ready).then_some(START_REPORTED_EVERY)).min()?;
+        self.checked_at.map(|checked_at| checked_at.plus(every))
     }
 }
 

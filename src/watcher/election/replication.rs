@@ -30,12 +30,6 @@ const FAILED_REQUEST_UNITS: u32 = 10;
 /// system better than a watcher that has been stopped for all that time.
 const NEWCOMER_FOR: Duration = Duration::from_hours(24);
 
-#[derive(Clone, Debug)]
-struct PendingStateRequest {
-    request: StateRequest,
-    since: Stamp,
-}
-
 /// This watcher's replicated state, and the state transfers in progress.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replication {
@@ -63,7 +57,8 @@ pub(super) struct Replication {
     to_all: Option<(Stamp, usize)>,
     /// The state version that another watcher has requested from this one.
     wanted: Option<StateVersion>,
-    pending_request: Option<PendingStateRequest>,
+    /// Our request for another watcher's state, and the start of its timeout.
+    pending_request: Option<(StateRequest, Stamp)>,
     /// The state versions that we requested from other watchers but didn't receive, and when each request
     /// failed.
     failed_requests: VecDeque<(StateVersion, Stamp)>,
@@ -113,7 +108,7 @@ impl Replication {
     }
 
     pub(super) fn pending_request(&self) -> Option<&StateRequest> {
-        self.pending_request.as_ref().map(|pending| &pending.request)
+        self.pending_request.as_ref().map(|(request, _)| request)
     }
 
     /// The state to write to the state file. A diverged state that the active watcher hasn't merged yet takes
@@ -293,8 +288,8 @@ impl Replication {
         let Some((mut state, mut offers)) = added else {
             // Each chunk extends our state request's timeout, because a large state can take longer than a lease
             // unit. A candidate doesn't extend it, since that would delay the takeover.
-            if let Some(pending) = self.pending_request.as_mut().filter(|_| active) {
-                pending.since = now;
+            if let Some((_, since)) = self.pending_request.as_mut().filter(|_| active) {
+                *since = now;
             }
             return Ok(StateUpdate::Nothing);
         };
@@ -349,7 +344,7 @@ impl Replication {
         let has_room = self.unmerged.len() < UNMERGED_MAX;
         if let Some(version) = missing.max().filter(|_| has_room) {
             let request = StateRequest { holder: message.instance.clone(), version: version.clone() };
-            self.pending_request = Some(PendingStateRequest { request, since: now });
+            self.pending_request = Some((request, now));
         }
     }
 
@@ -366,14 +361,14 @@ impl Replication {
         self.from_active.expire(now);
         self.from_holder.expire(now);
         self.failed_requests.retain(|(_, since)| now.since(*since) <= timing.unit * FAILED_REQUEST_UNITS);
-        if self.pending_request.as_ref().is_some_and(|pending| now.since(pending.since) > timing.unit) {
+        if self.pending_request.as_ref().is_some_and(|(_, since)| now.since(*since) > timing.unit) {
             self.abandon_request(now);
         }
     }
 
     fn abandon_request(&mut self, now: Stamp) {
-        if let Some(pending) = self.pending_request.take() {
-            self.failed_requests.push_back((pending.request.version, now));
+        if let Some((request, _)) = self.pending_request.take() {
+            self.failed_requests.push_back((request.version, now));
             if self.failed_requests.len() > FAILED_REQUESTS_MAX {
                 self.failed_requests.pop_front();
             }
