@@ -216,20 +216,25 @@ impl Pipeline {
         now: Stamp,
     ) -> Vec<Outgoing> {
         let Settings { monitor, prefix, .. } = &self.settings;
-        let system = self.system.id();
         let keys: BTreeSet<&Name> = transitions.iter().map(|it| &it.alert.identity.group).collect();
         let groups = keys.into_iter().filter_map(|key| view.group(key));
         let impacts =
             groups.map(|group| (group.key.clone(), self.alert_table.impact(group, findings))).collect();
-        let context =
-            EventContext { history: &self.history, view, findings, impacts, system, monitor, prefix, now };
-        let event = |transition: &Transition| {
-            let finding = transition.finding.and_then(|at| findings.get(at));
-            let (name, is_retired) =
-                (self.system.name(), self.history.is_retired(&transition.alert.identity.group));
-            event::build(transition, finding, self.assets(), name, is_retired, &context)
+        let (history, assets, system, system_name) =
+            (&self.history, self.assets(), self.system.id(), self.system.name());
+        let context = EventContext {
+            history,
+            view,
+            findings,
+            impacts,
+            system,
+            system_name,
+            assets,
+            monitor,
+            prefix,
+            now,
         };
-        transitions.iter().filter_map(event).collect()
+        transitions.iter().filter_map(|transition| event::build(transition, &context)).collect()
     }
 
     fn heartbeat(&self, view: &ClusterView, findings: &[Finding]) -> Heartbeat {

@@ -243,20 +243,10 @@ impl<'a> Assessment<'a> {
         if alert.state != State::Firing || finding.verdict != Verdict::Fault {
             return None;
         }
-        let assets = self.assets.of_group(group.view.key.as_str());
-        let now = self.step.view.epoch.closed;
-        let explanations =
-            self.step.explanations.of(finding).and_then(|explanations| explanations.page.clone());
-        explanations.or_else(|| {
-            event::page_summary(
-                alert,
-                finding,
-                self.advice_context(group, assessed),
-                group.peer_counts(),
-                assets,
-                self.step.system_name.as_deref(),
-                now,
-            )
+        let of_watcher = self.step.explanations.of(finding).and_then(|it| it.page.clone());
+        let system_name = self.step.system_name.as_deref();
+        of_watcher.or_else(|| {
+            event::page_summary(alert, finding, self.advice_context(group, assessed), system_name)
         })
     }
 

@@ -18,7 +18,7 @@ pub(crate) use counts::{
     GROUPS_NAMED_MAX, PeerCounts, failures_survived, peers_online, peers_online_as_listed,
     peers_online_briefly, sums, without_a_list,
 };
-pub(crate) use explain::explain_finding;
+pub(crate) use explain::describe_fault;
 pub(crate) use snapshot::Snapshot;
 pub(crate) use summary::{group_headline, well};
 pub(crate) use truncate::{Fit, fit_heartbeat, fit_to, header_bytes};

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::numbers::PeerNumbers;
 use crate::base::code;
+use crate::decide::advice;
 use crate::decide::check::{self, Finding, Subject, Verdict};
 use crate::message::{Advice, Cause, CauseKind, Diagnosis, Grounds, Measure, Severity, State};
 use crate::observe::view::{GroupView, PeerView};
@@ -57,17 +58,13 @@ impl FindingReport {
         let group = of_group.view;
         let diagnosis = assessed.alert.map(|alert| alert.diagnosis.clone()).unwrap_or_default();
         let peer = finding.peer.and_then(|id| group.peer(id));
-        // Only a problem needs the check's detailed result, so skip the lookup for the many healthy findings.
-        let explained = Some(finding).filter(|finding| finding.verdict.is_bad()).and_then(|finding| {
-            event::explain_finding(finding, assessment.advice_context(of_group, assessed))
-        });
         let subject = peer.map_or_else(|| format!("meta group {}", group.key), PeerView::label);
-        let (summary, advice) = match explained {
+        let (summary, advice) = match event::describe_fault(finding, group, &diagnosis) {
             Some(own) => match assessment.step.explanations.of(finding) {
                 Some(explanations) => {
-                    (explanations.summary.clone().unwrap_or(own.headline), explanations.advice.clone())
+                    (explanations.summary.clone().unwrap_or(own), explanations.advice.clone())
                 }
-                None => (own.headline, own.advice),
+                None => (own, advice::for_finding(finding, assessment.advice_context(of_group, assessed))),
             },
             None => (summary_without_fault(finding, group, peer, &subject, assessment), Vec::new()),
         };

@@ -4,26 +4,22 @@
 use std::collections::BTreeMap;
 
 use super::counts::PeerCounts;
-use super::summary::EventText;
+use super::summary::{AlertChange, EventText};
 use super::summary_parts::{ImpactKind, SummaryParts};
 use super::{Outgoing, explain_command, summary};
-use crate::base::code;
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, millis};
 use crate::base::text::printable;
 use crate::decide::advice::{self, AdviceContext, Caution, Responders};
 use crate::decide::alert::{Alert, Transition};
-use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::may_work_elsewhere;
-use crate::decide::check::{self, Check, Finding, Impact, clusters};
+use crate::decide::check::{self, Finding, Impact, clusters};
 use crate::decide::impact::{AssetReport, AssetReports, carries_impact};
 use crate::message::{
     AssetImpact, CatchUp, CatchUpState, CauseKind, EVENT_TYPE, Event, EventEpoch, EventGroup, EventPeer,
     Evidence, LIST_MAX, Monitor, NOTES_MAX, Reason,
 };
-use crate::observe::view::{
-    self, Answer, ClusterView, EpochFacts, GroupView, History, Opinion, PeerView, Route,
-};
+use crate::observe::view::{Answer, ClusterView, EpochFacts, GroupView, History, Opinion, PeerView, Route};
 
 /// The inputs that are shared by all events built from one poll (epoch).
 pub(crate) struct EventContext<'a> {
@@ -37,6 +33,9 @@ pub(crate) struct EventContext<'a> {
     pub(crate) impacts: BTreeMap<Name, Impact>,
     /// The ID of the system, if known.
     pub(crate) system: Option<&'a str>,
+    /// The user's name for the system.
+    pub(crate) system_name: Option<&'a str>,
+    pub(crate) assets: &'a AssetReports,
     /// The identity of this watcher.
     pub(crate) monitor: &'a Monitor,
     /// The prefix of the subjects.
@@ -46,20 +45,13 @@ pub(crate) struct EventContext<'a> {
 }
 
 /// Builds the event for an alert transition. Returns `None` if its check is unknown, or if its finding is
-/// about a group that is not in the view. `result` is the finding behind the transition, and
-/// `system_name` is the user's name for the system.
+/// about a group that is not in the view.
 #[expect(clippy::too_many_lines, reason = "most of them are the event's fields")]
-pub(crate) fn build(
-    transition: &Transition,
-    result: Option<&Finding>,
-    assets: &AssetReports,
-    system_name: Option<&str>,
-    is_group_retired: bool,
-    context: &EventContext<'_>,
-) -> Option<Outgoing> {
-    let (alert, now) = (&transition.alert, context.now);
+pub(crate) fn build(transition: &Transition, context: &EventContext<'_>) -> Option<Outgoing> {
+    let EventContext { view, findings, assets, system_name, now, .. } = *context;
+    let (alert, result) = (&transition.alert, transition.finding.and_then(|at| findings.get(at)));
     let unshown;
-    let group = match context.view.group(&alert.identity.group) {
+    let group = match view.group(&alert.identity.group) {
         Some(group) => group,
         // The event is about a group that no server reports any more, so use a placeholder.
         None if transition.finding.is_none() => {
@@ -74,15 +66,16 @@ pub(crate) fn build(
     let impact = context.impacts.get(&group.key).copied().unwrap_or_else(|| check::impact(group, &[]));
     let is_resolved = !alert.is_open();
     let reported = result.filter(|result| result.verdict.is_bad() && !is_resolved);
-    let (view, findings, diagnosis) = (context.view, context.findings, &alert.diagnosis[..]);
-    let (responders, own) = (Responders::of(group), assets.get(&group.key));
+    let (responders, diagnosis, own) = (Responders::of(group), &alert.diagnosis[..], assets.get(&group.key));
     let advice_context = AdviceContext { view, group, findings, impact, responders, diagnosis, assets: own };
     let cause = reported.and_then(Finding::topic);
-    let mut words = if is_group_retired && transition.reason == Reason::Forgotten {
-        summary::of_retirement(alert)
-    } else {
-        event_text(transition, result, check, group, PeerCounts::new(group, impact, context.findings), now)
-    };
+    let mut words =
+        if transition.reason == Reason::Forgotten && context.history.is_retired(&alert.identity.group) {
+            summary::of_retirement(alert)
+        } else {
+            let (reason, counts) = (transition.reason, PeerCounts::new(group, impact, findings));
+            AlertChange { alert, reason, result, check, group, counts, now }.text()
+        };
     words.caution = reported.and_then(|result| Caution::of(result, advice_context));
     let removal = advice::keep_away(&words.removed).filter(|_| is_resolved);
     let advice =
@@ -112,9 +105,9 @@ pub(crate) fn build(
         cause: reported.and_then(|result| result.problem.cause.clone()),
         diagnosis: alert.diagnosis.clone(),
         advice,
-        notes: context.view.remarks().take(NOTES_MAX).cloned().collect(),
-        left_out: left_out(group, peer, context.view),
-        epoch: event_epoch(&context.view.epoch, context.monitor),
+        notes: view.remarks().take(NOTES_MAX).cloned().collect(),
+        left_out: left_out(group, peer, view),
+        epoch: event_epoch(&view.epoch, context.monitor),
         system: context.system.map(str::to_owned),
         monitor: context.monitor.clone(),
         description: None,
@@ -135,7 +128,7 @@ pub(crate) fn build(
     event.local_impact = event.impact.clone().filter(|_| is_local);
     let stated = stated_impact(event.impact.as_ref(), event.possible_impact.as_ref(), is_local);
     let labels = Labels::new(system_name, group, peer, result);
-    let (summary, description) = summarize(transition, words, &labels, stated, event.catch_up.as_ref());
+    let (summary, description) = summarize(alert, words, &labels, stated, event.catch_up.as_ref());
     (event.summary, event.description) = (summary, Some(description));
     Some(Outgoing::new(event.subject(context.prefix, alert.subject_name.as_str()), event))
 }
@@ -174,20 +167,18 @@ pub(crate) fn page_summary(
     alert: &Alert,
     result: &Finding,
     context: AdviceContext<'_>,
-    counts: PeerCounts,
-    report: Option<&AssetReport>,
     system_name: Option<&str>,
-    now: Stamp,
 ) -> Option<String> {
-    let (check, group) = (check::by_code(alert.identity.check)?, context.group);
+    let AdviceContext { view, group, findings, impact, assets: report, .. } = context;
+    let (check, counts) = (check::by_code(alert.identity.check)?, PeerCounts::new(group, impact, findings));
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
-    let transition = Transition { alert: alert.clone(), reason: Reason::Observed, finding: None };
-    let mut words = event_text(&transition, Some(result), check, group, counts, now);
+    let (reason, now) = (Reason::Observed, view.epoch.closed);
+    let mut words = AlertChange { alert, reason, result: Some(result), check, group, counts, now }.text();
     words.caution = Caution::of(result, context);
     let impact = report.filter(|_| carries_impact(check.code)).map(|report| &report.impact);
     let possible = possible_impact(alert, Some(result), report);
     let stated = stated_impact(impact, possible.as_ref(), is_impact_local(group, Some(result)));
-    Some(summarize(&transition, words, &Labels::new(system_name, group, peer, Some(result)), stated, None).0)
+    Some(summarize(alert, words, &Labels::new(system_name, group, peer, Some(result)), stated, None).0)
 }
 
 /// Returns what may be down while a peer is stuck, or is running outside the meta group.
@@ -202,48 +193,9 @@ fn possible_impact(
     if is_stuck { Some(report.worst_case().impact) } else { report.impact_of_running_peers() }
 }
 
-fn event_text(
-    transition: &Transition,
-    result: Option<&Finding>,
-    check: &Check,
-    group: &GroupView,
-    counts: PeerCounts,
-    now: Stamp,
-) -> EventText {
-    let Transition { alert, reason, .. } = transition;
-    let subject = match alert.identity.peer {
-        Some(id) => {
-            group.peer(id).map_or_else(|| view::label(Some(&alert.subject_name), id), PeerView::label)
-        }
-        None => format!("meta group {}", group.key),
-    };
-    if let Some(text) = summary::of_unconfirmed_resolution(*reason, &subject) {
-        return text;
-    }
-    let text = match alert.identity.peer {
-        _ if check.about == check::Subject::Condition => {
-            summary::of_condition(alert, *reason, result, check, &subject, now)
-        }
-        Some(_) => summary::of_peer(alert, *reason, result, &subject, group, counts, now),
-        None => summary::of_group(alert, *reason, result, check, group, counts, now),
-    };
-    match result {
-        Some(result) if alert.is_open() => text.with_removals(result, group),
-        // A group without a leader loses a peer only by merging into another group, which is harmless.
-        _ if *reason == Reason::Removed && group.authority.is_some() => {
-            text.warning_of(RemovedNames::one(subject))
-        }
-        _ if !alert.is_open() && check.code == code::META_007 => {
-            let removed = RemovedNames::since(alert.since, group);
-            if removed.is_empty() { text } else { summary::of_lasting_removal(removed) }
-        }
-        _ => text,
-    }
-}
-
 /// Returns the one-line summary and the full description.
 fn summarize(
-    Transition { alert, .. }: &Transition,
+    alert: &Alert,
     EventText { mut headline, brief_headlines, peers, mut description, caution, removed }: EventText,
     labels: &Labels,
     impact: Option<(&AssetImpact, ImpactKind)>,
@@ -430,10 +382,7 @@ fn group_of_event(group: &GroupView, impact: Impact) -> EventGroup {
 pub(crate) fn event_epoch(epoch: &EpochFacts, monitor: &Monitor) -> EventEpoch {
     EventEpoch {
         id: format!("{}-{}", monitor.instance, epoch.number),
-        ended: serde_json::to_value(epoch.ended)
-            .ok()
-            .and_then(|ended| ended.as_str().map(str::to_owned))
-            .unwrap_or_default(),
+        ended: serde_json::json!(epoch.ended).as_str().unwrap_or_default().to_owned(),
         expected: epoch.expected as u64,
         heard: epoch.heard as u64,
         missing: epoch.missing.iter().take(LIST_MAX).map(text).collect(),
@@ -494,16 +443,16 @@ mod tests {
         });
         let now = Stamp::new(10, 20);
         let alert = serde_json::from_value::<SavedAlert>(saved).unwrap().restore(now).unwrap();
-        let transition = Transition { alert, reason, finding: None };
         let counts = |unavailable: u64| json!({"unavailable": unavailable, "no_margin": 0});
         let impact = json!({"streams": counts(2), "consumers": counts(0), "complete": true, "age_ms": 0});
         let impact: AssetImpact = serde_json::from_value(impact).unwrap();
         let group = GroupView::unshown(Name::new("default"), Name::default());
         let check = check::by_code("META_006").unwrap();
         let counts = PeerCounts::new(&group, check::impact(&group, &[]), &[]);
-        let words = event_text(&transition, None, check, &group, counts, now);
+        let words =
+            AlertChange { alert: &alert, reason, result: None, check, group: &group, counts, now }.text();
         let labels = Labels::new(None, &group, None, None);
-        summarize(&transition, words, &labels, Some((&impact, ImpactKind::Certain)), None).into()
+        summarize(&alert, words, &labels, Some((&impact, ImpactKind::Certain)), None).into()
     }
 
     #[test]

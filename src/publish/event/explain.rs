@@ -2,25 +2,17 @@
 
 use super::summary::{self, EventText};
 use crate::base::code;
-use crate::decide::advice::{self, AdviceContext};
 use crate::decide::check::{self, Finding, Verdict};
-use crate::message::Advice;
+use crate::message::Diagnosis;
+use crate::observe::view::GroupView;
 
-/// The headline and advice for a finding, for status reports that have no alert event to take them from.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Explained {
-    /// What is wrong, without the group's peer counts: `s3 is offline (stopped)`.
-    pub(crate) headline: String,
-    /// What to do next.
-    pub(crate) advice: Vec<Advice>,
-}
-
-/// Returns the headline and advice for a confirmed or suspected fault, or `None` for any other verdict.
-pub(crate) fn explain_finding(result: &Finding, context: AdviceContext<'_>) -> Option<Explained> {
-    let AdviceContext { group, diagnosis, .. } = context;
+/// Says what is wrong, without the group's peer counts: `s3 is offline (stopped)`. Returns `None` unless the
+/// finding is a confirmed or suspected fault.
+pub(crate) fn describe_fault(result: &Finding, group: &GroupView, diagnosis: &[Diagnosis]) -> Option<String> {
+    // Skip the lookup for the many healthy findings.
+    let check = Some(result).filter(|it| it.verdict.is_bad()).and_then(|it| check::by_code(it.check))?;
     let name = result.peer.map(|id| group.label_of(id));
-    let check = check::by_code(result.check).filter(|_| result.verdict.is_bad())?;
-    let headline = match name {
+    Some(match name {
         _ if check.about == check::Subject::Condition => {
             let subject = name.unwrap_or_else(|| format!("meta group {}", group.key));
             let text = EventText::plain(summary::condition(check, &subject, Some(result)));
@@ -32,6 +24,5 @@ pub(crate) fn explain_finding(result: &Finding, context: AdviceContext<'_>) -> O
             summary::group_headline(check.code, group, Some(result), diagnosis)
         }
         None => summary::group_fault(check.code, group, Some(result), diagnosis),
-    };
-    Some(Explained { headline, advice: advice::for_finding(result, context) })
+    })
 }

@@ -12,10 +12,10 @@ use crate::decide::check::attribution::Attribution;
 use crate::decide::check::removal::RemovedNames;
 use crate::decide::check::unreachable::{absentees, missing_peers, our_side};
 use crate::decide::check::{
-    Check, Finding, Impact, ProbableCause, Site, Verdict, Witness, clusters, offline,
+    Check, Finding, Impact, ProbableCause, Site, Subject, Verdict, Witness, clusters, offline,
 };
 use crate::message::{CauseKind, Diagnosis, DiagnosisKind, Grounds, Reason, State};
-use crate::observe::view::{GroupView, Run};
+use crate::observe::view::{GroupView, PeerView, Run, label};
 
 /// The maximum number of responses to follow-up requests that an event's description quotes.
 const QUOTED_MAX: usize = 2;
@@ -49,7 +49,7 @@ impl EventText {
     }
 
     /// Adds the warning about removed servers to the text of an event that already names them.
-    pub(super) fn warning_of(mut self, removed: RemovedNames) -> Self {
+    fn warning_of(mut self, removed: RemovedNames) -> Self {
         if let Some([caution, _]) = removed.caution() {
             self.brief_headlines.push(removed.were_removed());
             self.description += &format!(". {caution}");
@@ -89,7 +89,7 @@ fn sentence(text: &str, group: &GroupView) -> String {
 }
 
 /// Returns the text for an alert that resolves without evidence of a recovery; `None` for any other reason.
-pub(super) fn of_unconfirmed_resolution(reason: Reason, subject: &str) -> Option<EventText> {
+fn of_unconfirmed_resolution(reason: Reason, subject: &str) -> Option<EventText> {
     let (headline, description) = if reason == Reason::Forgotten {
         let gone = format!("no server reports {subject} any more");
         (format!("{gone}. Recovery not confirmed"), format!("{gone}, so its alert was closed"))
@@ -112,7 +112,7 @@ pub(super) fn of_retirement(alert: &Alert) -> EventText {
 }
 
 /// Returns the text for a META_007 alert that expires, which must not read as if the servers were back.
-pub(super) fn of_lasting_removal(removed: RemovedNames) -> EventText {
+fn of_lasting_removal(removed: RemovedNames) -> EventText {
     EventText::plain(removed.are_still_removed()).warning_of(removed)
 }
 
@@ -123,16 +123,52 @@ fn has_restarted(alert: &Alert, group: &GroupView) -> bool {
     load.is_some_and(|load| matches!(load.run, Run::Restarted(restart) if restart.at >= alert.since))
 }
 
+/// The change to an alert that an event's text describes.
+#[derive(Clone, Copy)]
+pub(super) struct AlertChange<'a> {
+    pub(super) alert: &'a Alert,
+    pub(super) reason: Reason,
+    /// The finding behind the change.
+    pub(super) result: Option<&'a Finding>,
+    pub(super) check: &'a Check,
+    pub(super) group: &'a GroupView,
+    pub(super) counts: PeerCounts,
+    pub(super) now: Stamp,
+}
+
+impl AlertChange<'_> {
+    pub(super) fn text(self) -> EventText {
+        let Self { alert, reason, result, check, group, .. } = self;
+        let subject = match alert.identity.peer {
+            Some(id) => group.peer(id).map_or_else(|| label(Some(&alert.subject_name), id), PeerView::label),
+            None => format!("meta group {}", group.key),
+        };
+        if let Some(text) = of_unconfirmed_resolution(reason, &subject) {
+            return text;
+        }
+        let text = match alert.identity.peer {
+            _ if check.about == Subject::Condition => of_condition(self, &subject),
+            Some(_) => of_peer(self, &subject),
+            None => of_group(self),
+        };
+        match result {
+            Some(result) if alert.is_open() => text.with_removals(result, group),
+            // A group without a leader loses a peer only by merging into another group, which is harmless.
+            _ if reason == Reason::Removed && group.authority.is_some() => {
+                text.warning_of(RemovedNames::one(subject))
+            }
+            _ if !alert.is_open() && check.code == code::META_007 => {
+                let removed = RemovedNames::since(alert.since, group);
+                if removed.is_empty() { text } else { of_lasting_removal(removed) }
+            }
+            _ => text,
+        }
+    }
+}
+
 /// Returns the text of an event about the peer `name`.
-pub(super) fn of_peer(
-    alert: &Alert,
-    reason: Reason,
-    result: Option<&Finding>,
-    name: &str,
-    group: &GroupView,
-    counts: PeerCounts,
-    now: Stamp,
-) -> EventText {
+fn of_peer(change: AlertChange<'_>, name: &str) -> EventText {
+    let AlertChange { alert, reason, result, group, counts, now, .. } = change;
     let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));
     // The caution for disabled JetStream leaves little room beside a long host name.
     let is_disabled =
@@ -187,15 +223,8 @@ pub(super) fn of_peer(
 }
 
 /// Returns the text of an event about a whole group.
-pub(super) fn of_group(
-    alert: &Alert,
-    reason: Reason,
-    result: Option<&Finding>,
-    check: &Check,
-    group: &GroupView,
-    counts: PeerCounts,
-    now: Stamp,
-) -> EventText {
+fn of_group(change: AlertChange<'_>) -> EventText {
+    let AlertChange { alert, reason, result, check, group, counts, now } = change;
     if alert.is_open() {
         let (check, diagnosis) = (alert.identity.check, &alert.diagnosis);
         if check == code::META_101 {
@@ -247,14 +276,8 @@ pub(super) fn of_group(
 
 /// Returns the event text for a check that supplies its own wording (`Subject::Condition`). `subject` names
 /// the peer or the group.
-pub(super) fn of_condition(
-    alert: &Alert,
-    reason: Reason,
-    result: Option<&Finding>,
-    check: &Check,
-    subject: &str,
-    now: Stamp,
-) -> EventText {
+fn of_condition(change: AlertChange<'_>, subject: &str) -> EventText {
+    let AlertChange { alert, reason, result, check, now, .. } = change;
     let duration = human_duration(now.since(alert.since));
     let words = result.and_then(|result| result.problem.words.clone());
     let is_downgraded = result.is_some_and(|it| it.problem.rules_out_critical && !it.verdict.is_well());
