@@ -11,6 +11,7 @@ pub(crate) mod watch;
 
 use std::time::Duration;
 
+use crate::base::failure::Failure;
 use crate::base::rules::Rules;
 use crate::decide::advice::{note_on_unlisted_minority, note_without_a_leader};
 use crate::decide::alert::AlertTable;
@@ -24,7 +25,7 @@ use crate::pipeline::{Pipeline, Step};
 use crate::present::assessment::{Assessment, Status};
 use crate::present::assets::AssetOverview;
 use crate::present::report::CheckReport;
-use crate::present::report::selection::{self, UnknownGroup};
+use crate::present::report::selection;
 use health::HealthChecks;
 
 const NO_WATCHER_RESPONDED: &str = "no watcher responded in time, so open alerts may be missing";
@@ -65,7 +66,7 @@ impl Observation {
         mut self,
         names: &[String],
         watcher: Option<&WatcherReport>,
-    ) -> Result<Self, UnknownGroup> {
+    ) -> Result<Self, Failure> {
         selection::select_known_groups(&mut self.step, names, watcher)?;
         Ok(self)
     }
@@ -92,7 +93,7 @@ impl Inspection {
         health: HealthChecks,
         groups: &[String],
         rules: Rules,
-    ) -> Result<Self, UnknownGroup> {
+    ) -> Result<Self, Failure> {
         let mut observation = observation.of_groups(groups, watcher.as_ref().ok())?;
         let step = &mut observation.step;
         let is_vouched_for = watcher.as_ref().is_ok_and(|report| report.vouches_for(&step.view));

@@ -336,7 +336,7 @@ fn many_groups_summarized_worst_first() {
     );
     let unknown =
         selection::select_known_groups(&mut step.clone(), &["d1200".to_owned()], None).expect_err("no group");
-    assert!(unknown.there_are.contains("d120") || unknown.there_are.contains("d12"), "{unknown:?}");
+    assert!(unknown.hint().contains("d120") || unknown.hint().contains("d12"), "{unknown:?}");
 
     assert_eq!(table::problems(&assessment).only_problems().groups.len(), 5);
 }

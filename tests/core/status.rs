@@ -175,7 +175,7 @@ fn group_filter_shows_only_that_group() {
     let problems = test_watcher.status().only_problems();
     assert_eq!((problems.groups.len(), problems.counts.groups), (1, 2), "the well one is counted");
     let unknown = choose(&test_watcher, "edgy").expect_err("no such group");
-    assert!(unknown.there_are.contains("edge"), "{unknown:?}");
+    assert!(unknown.hint().contains("edge"), "{unknown:?}");
     // None of the servers in `edge` responds any more, but the group filter must still select that group.
     test_watcher.watch(&World { groups: vec![group(&["s1", "s2", "s3"], "c1", "")], ..World::default() }, 20);
     edge.learn(test_watcher.last()).ok();

@@ -18,26 +18,6 @@ const SIMILARITY_MIN: f64 = 0.6;
 /// groups, but far fewer than this in a real system.
 const KEYS_MAX: usize = 1_000;
 
-/// The error for a requested group that no server has reported.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("meta group {name} was not found")]
-pub(crate) struct UnknownGroup {
-    /// The name that was given with `--group`.
-    pub(crate) name: String,
-    /// A hint that lists the existing groups, most similar name first.
-    pub(crate) there_are: String,
-}
-
-impl From<UnknownGroup> for Failure {
-    fn from(unknown: UnknownGroup) -> Self {
-        let hint = format!(
-            "{}; --group takes a domain, or \"default\" for the group without one",
-            unknown.there_are
-        );
-        Self::new(FailureKind::Input, unknown.to_string(), hint)
-    }
-}
-
 /// The groups selected by their names or domains. Without any name, all groups are selected.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ChosenGroups {
@@ -63,13 +43,13 @@ impl ChosenGroups {
     /// # Errors
     ///
     /// If a name matches no group and no domain. The matches for the other names are still remembered.
-    pub(crate) fn learn(&mut self, step: &Step) -> Result<(), UnknownGroup> {
+    pub(crate) fn learn(&mut self, step: &Step) -> Result<(), Failure> {
         let mut unknown = Ok(());
         for name in &self.names {
             let is_named = |group: &&GroupView| group.key.as_str() == name || group.domain.as_str() == name;
             let mut groups = step.view.groups.iter().filter(is_named).peekable();
             if groups.peek().is_none() && unknown.is_ok() {
-                unknown = Err(UnknownGroup { name: name.clone(), there_are: suggest_groups(step, name) });
+                unknown = Err(unknown_group(step, name));
             }
             let room = KEYS_MAX.saturating_sub(self.keys.len());
             self.keys.extend(groups.take(room).map(|group| group.key.clone()));
@@ -108,7 +88,7 @@ pub(crate) fn select_known_groups(
     step: &mut Step,
     names: &[String],
     watcher: Option<&WatcherReport>,
-) -> Result<(), UnknownGroup> {
+) -> Result<(), Failure> {
     if !names.is_empty() {
         let mut chosen = ChosenGroups::new(names);
         let unreachable = || watcher.into_iter().flat_map(WatcherReport::unreachable);
@@ -119,6 +99,13 @@ pub(crate) fn select_known_groups(
     Ok(())
 }
 
+fn unknown_group(step: &Step, name: &str) -> Failure {
+    let existing = suggest_groups(step, name);
+    let hint = format!("{existing}; --group takes a domain, or \"default\" for the group without one");
+    Failure::new(FailureKind::Input, format!("meta group {name} was not found"), hint)
+}
+
+/// Lists the existing groups, most similar name first.
 fn suggest_groups(step: &Step, name: &str) -> String {
     let keys = step.view.groups.iter().map(|group| group.key.as_str());
     let mut names: Vec<(f64, &str)> = keys.map(|key| (strsim::jaro_winkler(name, key), key)).collect();
