@@ -24,11 +24,11 @@ const ALL_DOWN: &str = "<a href=\"procedures.md?topic=all-down\">Open the proced
 const SIZE: Size = Size { columns: 100, rows: 120 };
 
 /// Returns the plain text that the status page shows when JavaScript is disabled.
-pub(super) fn text(status: Option<&Arc<SystemStatus>>, rejection: Option<Rejection>, now_ns: i64) -> String {
+pub(super) fn text(status: Option<Arc<SystemStatus>>, rejection: Option<Rejection>, now_ns: i64) -> String {
     let mut viewer = Viewer::default();
     viewer.set_rejection(rejection);
     if let Some(status) = status {
-        viewer.take(Arc::clone(status));
+        viewer.take(status);
     }
     let mut lines: Vec<String> = viewer.draw(SIZE, now_ns).iter().map(|line| line.text()).collect();
     // Drop the footer, which lists the terminal's key bindings.
@@ -36,22 +36,17 @@ pub(super) fn text(status: Option<&Arc<SystemStatus>>, rejection: Option<Rejecti
     lines.join("\n").trim_end().to_owned()
 }
 
-/// Renders the status page with its embedded JSON document and its plain-text fallback.
-pub(super) fn render_html(
-    document: &str,
-    text: &str,
-    rejection: Option<Rejection>,
-    outage_advice: &str,
-    version: &str,
-) -> String {
-    let all_down = format!("<p>If no server is responding: {}. {ALL_DOWN}.</p>", escape_html(outage_advice));
+/// Renders the status page with its embedded JSON document and its plain-text fallback. `advice` says what to do if
+/// no server responds.
+pub(super) fn render_html(document: &str, text: &str, rejection: Option<Rejection>, advice: &str) -> String {
+    let all_down = format!("<p>If no server is responding: {}. {ALL_DOWN}.</p>", escape_html(advice));
     let parts = [
         ("rejection", rejection.map_or("", Rejection::as_str).to_owned()),
         ("advice", if rejection.is_none() { all_down } else { String::new() }),
-        ("outage", escape_for_script(&serde_json::json!(outage_advice).to_string())),
+        ("outage", escape_for_script(&serde_json::json!(advice).to_string())),
         ("style", STYLE.to_owned()),
         ("text", escape_html(text)),
-        ("version", escape_html(version)),
+        ("version", escape_html(env!("CARGO_PKG_VERSION"))),
         ("status", escape_for_script(document)),
         ("words", escape_for_script(&display_labels())),
         ("script", SCRIPT.to_owned()),
@@ -122,7 +117,7 @@ mod tests {
 
     #[test]
     fn initial_page_is_self_contained() {
-        let page = render_html("null", &text(None, None, 0), None, "", "1.0");
+        let page = render_html("null", &text(None, None, 0), None, "");
         assert!(page.contains(r#"<script type="application/json" id="status">null</script>"#));
         assert!(page.contains("waiting for the first poll"));
         let placeholders = ["{{style}}", "{{text}}", "{{status}}", "{{words}}", "{{script}}", "{{version}}"];

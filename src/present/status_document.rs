@@ -1,6 +1,5 @@
 //! Everything that a watcher serves over HTTP after an epoch: the status document and the metrics.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -12,10 +11,7 @@ use super::report::exposition::{Exposition, Format};
 use super::report::prometheus;
 use super::status::numbers::Numbers;
 use super::status::{SystemStatus, WatcherStatus, metrics};
-use crate::base::code;
 use crate::base::rejection::Rejection;
-use crate::decide::alert::AlertTable;
-use crate::message::Severity;
 use crate::publish::history::Situation;
 
 /// The data behind the status page, `/status.json`, `/events` and `/metrics`.
@@ -31,8 +27,6 @@ pub(crate) struct StatusDocument {
     /// copy is never used for metrics.
     pub(crate) relayed: Option<Arc<RelayedStatus>>,
     pub(crate) numbers: Option<Numbers>,
-    /// The group and peer ID of each peer that has a critical META_001 alert.
-    pub(crate) critical: BTreeSet<(String, String)>,
     pub(crate) situations: Vec<Situation>,
 }
 
@@ -48,16 +42,6 @@ impl RelayedStatus {
     pub(crate) fn outage_advice(&self) -> Option<&str> {
         self.document.get("outage_advice")?.as_str()
     }
-}
-
-/// Returns the peers that have a critical META_001 alert. The latest poll's findings are ignored, so that a
-/// standby never reports a planned stop as critical before the active watcher does.
-pub(crate) fn critical_peers(alerts: &AlertTable) -> BTreeSet<(String, String)> {
-    let critical = alerts.active().filter(|alert| alert.severity() == Severity::Critical);
-    let offline = critical.map(|alert| &alert.identity).filter(|about| about.check == code::META_001);
-    offline
-        .filter_map(|about| Some((about.group.as_str().to_owned(), about.peer?.as_str().to_owned())))
-        .collect()
 }
 
 impl StatusDocument {
@@ -91,12 +75,12 @@ impl StatusDocument {
             status.note_assets(self.assets());
             Arc::new(status)
         });
-        page::text(status.as_ref(), self.rejection, now_ns)
+        page::text(status, self.rejection, now_ns)
     }
 
     pub(crate) fn page(&self, now_ns: i64) -> String {
         let (document, text) = (self.document(), self.text(now_ns));
-        page::render_html(&document, &text, self.rejection, &self.outage_advice, env!("CARGO_PKG_VERSION"))
+        page::render_html(&document, &text, self.rejection, &self.outage_advice)
     }
 
     /// Returns this watcher's status in the form that is sent to reserve watchers, or `None` if it has no
@@ -113,11 +97,8 @@ impl StatusDocument {
         metrics::write(&mut page, numbers, env!("CARGO_PKG_VERSION"));
         if let Some(seen) = numbers.and_then(|numbers| numbers.seen.as_ref()) {
             let help = "Whether the peer has a critical META_001 alert. It is 0 during a planned stop.";
-            let mut family = page.gauge("metawatch_meta_peer_critical", help);
-            for peer in &seen.peers {
-                let is_critical = self.critical.contains(&(peer.group.clone(), peer.id.clone()));
-                family.sample(&peer.labels(), u8::from(is_critical));
-            }
+            page.gauge("metawatch_meta_peer_critical", help)
+                .samples(seen.peers.iter().map(|peer| (peer.labels(), u8::from(peer.is_critical))));
             prometheus::of_assets(&mut page, self.assets(), &seen.groups);
         }
         page.into_open_text()

@@ -127,7 +127,8 @@ fn removed_peer_loses_its_series() {
 fn reserve_watcher_exports_no_cluster_metrics() {
     let mut test_watcher = TestWatcher::new(Limits::PAGE);
     test_watcher.watch(&healthy(), 3);
-    let numbers = Numbers { role: "reserve", seen: None, ..test_watcher.numbers() };
+    let mut numbers = Numbers { seen: None, ..test_watcher.numbers() };
+    numbers.publishing.role = "reserve";
     let samples = Samples::read(&page(&numbers, Format::OpenMetrics));
     assert_eq!(samples.value("metawatch_role", &[("role", "reserve")]), "1");
     assert_eq!(samples.all("metawatch_role", &[]).iter().filter(|value| **value == "1").count(), 1);

@@ -44,12 +44,11 @@ fn served(step: &Step, alerts: &AlertTable) -> (SystemStatus, String) {
         since,
         system: None,
         interval: Duration::ZERO,
-        role: "active",
         totals: *totals,
         epochs_took: Duration::ZERO,
         complete: None,
         reconnects: 0,
-        publishing: Default::default(),
+        publishing: crate::present::status::PublishingStatus { role: "active", ..Default::default() },
         losses: Vec::new(),
         seen: Some(Seen::of(&assessment, &LeaderChanges::default())),
     };

@@ -134,14 +134,9 @@ impl Exposition {
         self.text.push('\n');
     }
 
-    /// Returns the text without the `# EOF` terminator, so that [`Self::resume`] can append to it.
+    /// Returns the text without the `# EOF` terminator, so that more metrics can be appended to it.
     pub(crate) fn into_open_text(self) -> String {
         self.text
-    }
-
-    /// Continues writing the text from [`Self::into_open_text`].
-    pub(crate) fn resume(format: Format, text: String) -> Self {
-        Self { format, text }
     }
 
     /// Returns the finished text.
@@ -164,6 +159,14 @@ impl Family<'_> {
     /// Writes the sample with these labels.
     pub(crate) fn sample(&mut self, labels: &Labels<'_>, value: impl Display) {
         self.page.sample(self.name, labels, value);
+    }
+
+    /// Writes a sample for each pair of labels and value.
+    pub(crate) fn samples<'a>(
+        mut self,
+        samples: impl IntoIterator<Item = (impl AsRef<Labels<'a>>, impl Display)>,
+    ) {
+        samples.into_iter().for_each(|(labels, value)| self.sample(labels.as_ref(), value));
     }
 
     /// Writes the family's only sample, which has no labels.

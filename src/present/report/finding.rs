@@ -72,7 +72,7 @@ impl FindingReport {
         Self {
             check: finding.check,
             group: group.key.as_str().to_owned(),
-            peer: peer.map(|peer| PeerNumbers::new(group, peer, assessed.verdict)),
+            peer: peer.map(|peer| PeerNumbers::new(group, peer, assessed)),
             verdict: assessed.verdict,
             severity,
             measure: finding.measure,
@@ -88,9 +88,9 @@ impl FindingReport {
     pub(super) fn of_missed(missed: &MissedAlert<'_>, assessment: &Assessment<'_>) -> Self {
         let MissedAlert { alert, check, own } = *missed;
         let group = assessment.group(&alert.group.as_str().into()).map(|group| group.view);
-        let peer = group.zip(own).and_then(|(group, own)| {
-            Some(PeerNumbers::new(group, group.peer(own.finding.peer?)?, own.verdict))
-        });
+        let peer = group
+            .zip(own)
+            .and_then(|(group, own)| Some(PeerNumbers::new(group, group.peer(own.finding.peer?)?, own)));
         Self {
             check: check.code,
             group: alert.group.clone(),

@@ -6,10 +6,10 @@ use serde::Serialize;
 use crate::base::code;
 use crate::decide::check::{Check, Verdict};
 use crate::decide::open_alert::OpenAlert;
-use crate::message::EventGroup;
+use crate::message::{EventGroup, Severity};
 use crate::observe::view::{Answer, GroupView, PeerView};
 use crate::observe::wire::Row;
-use crate::present::assessment::{Assessment, GroupAssessment, Status, reasons};
+use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
 use crate::publish::event;
 
 /// The statistics of a meta group: the values in its events, plus counts of its unhealthy peers.
@@ -90,6 +90,10 @@ pub(crate) struct PeerNumbers {
     /// The META_001 verdict on whether the peer is offline.
     #[serde(skip)]
     pub(crate) verdict: Verdict,
+    /// Whether the finding has a critical alert. Unlike the verdict, this ignores the latest poll, so that a standby
+    /// never reports a planned stop as critical before the active watcher does.
+    #[serde(skip)]
+    pub(crate) is_critical: bool,
     /// Whether this peer is the leader, whose peer list is authoritative.
     #[serde(skip)]
     pub(crate) leader: bool,
@@ -99,14 +103,15 @@ pub(crate) struct PeerNumbers {
 }
 
 impl PeerNumbers {
-    pub(crate) fn new(group: &GroupView, peer: &PeerView, verdict: Verdict) -> Self {
+    pub(in crate::present) fn new(group: &GroupView, peer: &PeerView, assessed: AssessedFinding<'_>) -> Self {
         Self {
             group: group.key.as_str().to_owned(),
             domain: group.domain.as_str().to_owned(),
             id: peer.id.as_str().to_owned(),
             name: peer.name.as_ref().map(|name| name.as_str().to_owned()),
             cluster: peer.cluster.as_str().to_owned(),
-            verdict,
+            verdict: assessed.verdict,
+            is_critical: assessed.alert.is_some_and(|alert| alert.severity() == Severity::Critical),
             leader: peer.leader,
             row: peer.row.clone(),
         }
@@ -123,6 +128,7 @@ impl PeerNumbers {
             id,
             cluster: String::new(),
             verdict: Verdict::Fault,
+            is_critical: alert.severity == Severity::Critical,
             leader: false,
             row: None,
         })

@@ -89,10 +89,7 @@ pub(crate) fn of_groups(page: &mut Exposition, groups: &[GroupNumbers]) {
         ("metawatch_meta_lag", "How many operations the slowest peer is behind.", |group| number(group.lag)),
     ];
     for (name, help, value) in metrics {
-        let mut family = page.gauge(name, help);
-        for group in groups {
-            family.sample(&group.labels(), value(group));
-        }
+        page.gauge(name, help).samples(groups.iter().map(|group| (group.labels(), value(group))));
     }
     let help = "The leader of the meta group; empty if there is none.";
     let mut family = page.info("metawatch_meta_group_info", help);
@@ -126,10 +123,8 @@ fn of_verdict(verdict: Verdict, what: Verdict) -> &'static str {
 }
 
 pub(crate) fn of_peers(page: &mut Exposition, peers: &[PeerNumbers]) {
-    let each = |mut family: Family<'_>, value: &dyn Fn(&PeerNumbers) -> String| {
-        for peer in peers {
-            family.sample(&peer.labels(), value(peer));
-        }
+    let each = |family: Family<'_>, value: &dyn Fn(&PeerNumbers) -> String| {
+        family.samples(peers.iter().map(|peer| (peer.labels(), value(peer))));
     };
     let offline = "Whether the peer is offline (META_001). NaN if unknown.";
     each(page.gauge("metawatch_meta_peer_offline", offline), &|peer| {
@@ -169,10 +164,8 @@ fn of_row<T>(peer: &PeerNumbers, of_leader: T, value: impl Fn(&Row) -> Option<T>
 /// listed.
 pub(crate) fn of_assets(page: &mut Exposition, assets: &AssetOverview, groups: &[GroupNumbers]) {
     for (name, help, value) in ASSET_METRICS {
-        let mut family = page.gauge(name, help);
-        for group in groups {
-            family.sample(&group.labels(), number(assets.of_group(&group.numbers.name).map(value)));
-        }
+        let value = |group: &GroupNumbers| number(assets.of_group(&group.numbers.name).map(value));
+        page.gauge(name, help).samples(groups.iter().map(|group| (group.labels(), value(group))));
     }
 }
 

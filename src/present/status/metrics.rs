@@ -6,7 +6,7 @@
 
 use super::numbers::{Numbers, ROLES, Seen};
 use crate::present::report::exposition::{Exposition, Format, number};
-use crate::present::report::prometheus;
+use crate::present::report::{GroupNumbers, prometheus};
 
 /// Writes the metrics of the watcher and the monitored system. `numbers` is `None` before the first
 /// connection.
@@ -25,11 +25,11 @@ pub(crate) fn write(page: &mut Exposition, numbers: Option<&Numbers>, version: &
 
 /// Appends `metawatch_ready`, which is evaluated for each scrape, and finishes the metrics text.
 pub(crate) fn whole(page: &str, ready: bool, format: Format) -> String {
-    let mut page = Exposition::resume(format, page.to_owned());
+    let mut end = Exposition::new(format);
     let help = "Whether this watcher is ready: it can reach the servers, or is a standby for a watcher that \
         can. Same as /readyz.";
-    page.gauge("metawatch_ready", help).single(u8::from(ready));
-    page.into_text()
+    end.gauge("metawatch_ready", help).single(u8::from(ready));
+    [page, &end.into_text()].concat()
 }
 
 fn watcher(page: &mut Exposition, numbers: &Numbers) {
@@ -40,10 +40,8 @@ fn watcher(page: &mut Exposition, numbers: &Numbers) {
         "The name of this watcher and of its system. The system is empty if unknown.",
     )
     .sample(&labels, 1);
-    let mut role = page.gauge("metawatch_role", "1 for this watcher's current role, and 0 for the others.");
-    for known in ROLES {
-        role.sample(&[("role", known)], u8::from(known == numbers.role));
-    }
+    page.gauge("metawatch_role", "1 for this watcher's current role, and 0 for the others.")
+        .samples(ROLES.map(|role| ([("role", role)], u8::from(role == publishing.role))));
     let watchers = "How many watchers there are, including this one.";
     page.gauge("metawatch_watchers", watchers).single(publishing.watchers);
     page.gauge("process_start_time_seconds", "Start time of this watcher, in seconds since the Unix epoch.")
@@ -90,11 +88,8 @@ fn published(page: &mut Exposition, numbers: &Numbers) {
     page.gauge("metawatch_events_waiting", "Alert events waiting for delivery.").single(publishing.waiting);
     page.counter("metawatch_events_lost_total", "Alert events that could not be delivered and were dropped.")
         .single(publishing.lost);
-    let mut family =
-        page.counter("metawatch_lost_total", "Other data that was dropped or rejected, by kind.");
-    for (kind, count) in losses {
-        family.sample(&[("kind", kind)], count);
-    }
+    page.counter("metawatch_lost_total", "Other data that was dropped or rejected, by kind.")
+        .samples(losses.iter().map(|(kind, count)| ([("kind", *kind)], count)));
     page.counter(
         "metawatch_unreplicated_total",
         "How often the state was too large to share with other watchers.",
@@ -138,15 +133,10 @@ fn system(page: &mut Exposition, seen: &Seen) {
 fn groups(page: &mut Exposition, seen: &Seen) {
     prometheus::of_groups(page, &seen.groups);
     let help = "The worst status of the group and its peers: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.";
-    let mut family = page.gauge("metawatch_meta_status", help);
-    for group in &seen.groups {
-        family.sample(&group.labels(), group.status.code());
-    }
-    let help = "Leader changes seen by polls.";
-    let mut family = page.counter("metawatch_meta_leader_changes_total", help);
-    for (group, changes) in seen.groups.iter().zip(&seen.leader_changes) {
-        family.sample(&group.labels(), changes);
-    }
+    page.gauge("metawatch_meta_status", help)
+        .samples(seen.groups.iter().map(|group| (group.labels(), group.status.code())));
+    page.counter("metawatch_meta_leader_changes_total", "Leader changes seen by polls.")
+        .samples(seen.groups.iter().map(GroupNumbers::labels).zip(&seen.leader_changes));
     prometheus::of_checks(page, &seen.groups);
     prometheus::of_peers(page, &seen.peers);
 }

@@ -34,8 +34,6 @@ pub(crate) struct Numbers {
     pub(crate) system: Option<String>,
     /// The configured time between two epochs.
     pub(crate) interval: Duration,
-    /// The watcher's role, which is one of [`ROLES`].
-    pub(crate) role: &'static str,
     /// The counts of polls and replies since the watcher started.
     pub(crate) totals: Totals,
     /// The total duration of all epochs.
@@ -86,7 +84,7 @@ impl Seen {
             let peers = group
                 .peers()
                 .into_iter()
-                .filter_map(|(peer, assessed)| Some(PeerNumbers::new(group.view, peer, assessed?.verdict)));
+                .filter_map(|(peer, assessed)| Some(PeerNumbers::new(group.view, peer, assessed?)));
             peers.filter(|peer| peer.verdict != Verdict::Gone)
         });
         let mut peers: Vec<PeerNumbers> = peers.take(PEERS_MAX).collect();

@@ -19,7 +19,7 @@ use crate::observe::view::SavedRuns;
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
 use crate::present::status::Limits;
-use crate::present::status_document::{RelayedStatus, StatusDocument, critical_peers};
+use crate::present::status_document::{RelayedStatus, StatusDocument};
 use crate::publish::history::HistoryQuery;
 use crate::shell::http::{HttpOptions, HttpServer};
 use crate::shell::nats::admin::is_admin;
@@ -152,7 +152,6 @@ impl StatusPage {
         server.serve(StatusDocument {
             relayed: self.relayed.as_ref().map(|(_, relayed)| Arc::clone(relayed)),
             numbers: Some(numbers),
-            critical: critical_peers(daemon.pipeline().alert_table()),
             situations: daemon.situations(now),
             ..document
         });

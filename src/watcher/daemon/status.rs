@@ -102,18 +102,16 @@ impl Daemon {
     pub(crate) fn numbers(&self, reconnects: u64, now: Stamp) -> Numbers {
         let settings = self.pipeline.settings();
         let assessment = self.current(now).map(|step| Assessment::new(step, self.pipeline.alert_table()));
-        let publishing = self.publishing();
         Numbers {
             monitor: settings.monitor.clone(),
             since: self.started,
             system: self.pipeline.system().map(str::to_owned),
             interval: settings.rules.interval,
-            role: publishing.role,
             totals: self.status_history.totals,
             epochs_took: self.status_history.took,
             complete: self.status_history.complete,
             reconnects,
-            publishing,
+            publishing: self.publishing(),
             losses: LossKind::ALL.map(|kind| (kind.as_str(), self.loss_counters.total(kind))).to_vec(),
             seen: assessment.map(|assessment| Seen::of(&assessment, &self.status_history.leaders)),
         }

@@ -93,12 +93,11 @@ impl TestWatcher {
             since: Stamp::new(0, START),
             system: Some("prod".to_owned()),
             interval: Duration::from_secs(1),
-            role: "active",
             totals: self.totals,
             epochs_took: Duration::from_millis(4 * self.number),
             complete: Some(step.view.epoch.closed),
             reconnects: 0,
-            publishing: PublishingStatus::default(),
+            publishing: PublishingStatus { role: "active", ..PublishingStatus::default() },
             losses: vec![("replies", 0)],
             seen: Some(self.with_context(|step, context| {
                 Seen::of(&Assessment::new(step, context.alerts), &self.leaders)
