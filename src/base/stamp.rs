@@ -88,18 +88,10 @@ pub(crate) fn parse_wall_ns(text: &str) -> Option<i64> {
 /// Splits a timestamp into the local time and its zone offset (`+01:00`), in nanoseconds ahead of UTC.
 fn split_offset(text: &str) -> Option<(&str, i64)> {
     let (moment, offset) = text.split_at_checked(text.len().checked_sub(6)?)?;
-    let sign = match offset.as_bytes().first()? {
-        b'+' => 1,
-        b'-' => -1,
-        _ => return None,
-    };
-    let (hours, minutes) = offset.get(1..)?.split_once(':')?;
-    let digits = |text: &str| text.len() == 2 && text.bytes().all(|byte| byte.is_ascii_digit());
-    if !digits(hours) || !digits(minutes) {
-        return None;
-    }
-    let minutes = hours.parse::<i64>().ok()? * 60 + minutes.parse::<i64>().ok()?;
-    Some((moment, sign * minutes * 60_000_000_000))
+    let &[sign @ (b'+' | b'-'), h10, h1, b':', m10, m1] = offset.as_bytes() else { return None };
+    let [h10, h1, m10, m1] = [h10, h1, m10, m1].map(|digit| char::from(digit).to_digit(10));
+    let offset_ns = i64::from((h10? * 10 + h1?) * 60 + m10? * 10 + m1?) * 60_000_000_000;
+    Some((moment, if sign == b'-' { -offset_ns } else { offset_ns }))
 }
 
 /// Returns the time between two wall-clock readings; zero if `later_ns` is before `earlier_ns`.

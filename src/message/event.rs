@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -293,6 +294,11 @@ fn is_zero(number: &u32) -> bool {
 }
 
 impl Event {
+    /// Returns the JSON Schema of the event.
+    pub fn schema() -> Schema {
+        SchemaSettings::draft2020_12().into_generator().into_root_schema_for::<Self>()
+    }
+
     /// Returns the streams and consumers that the event lists as unavailable. The list can be incomplete:
     /// [`AssetImpact`] has the counts, and says whether they are complete.
     pub fn unavailable(&self) -> impl Iterator<Item = &AffectedAsset> {

@@ -9,7 +9,6 @@ mod heartbeat;
 mod impact;
 pub(crate) mod incidents;
 mod pager;
-mod schema;
 mod state;
 
 pub use advice::{Advice, AdviceKind};

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::base::name::ShortNames;
 use crate::base::rejection::Rejection;
-use crate::base::stamp::parse_wall_ns;
+use crate::base::stamp::{between, parse_wall_ns};
 use crate::base::text::printable;
 use crate::present::assessment::Status;
 use crate::present::status::SystemStatus;
@@ -186,8 +186,7 @@ fn body_rows(size: Size, head: usize) -> usize {
 }
 
 fn age(timestamp: &str, now_ns: i64) -> Duration {
-    let then = parse_wall_ns(timestamp).unwrap_or(now_ns);
-    Duration::from_nanos(u64::try_from(now_ns.saturating_sub(then)).unwrap_or(0))
+    between(parse_wall_ns(timestamp).unwrap_or(now_ns), now_ns)
 }
 
 /// Formats the time since `timestamp`, such as `for 12s` or `just now`.

@@ -86,16 +86,8 @@ impl<'a> StopReport<'a> {
     /// Leaves out the names of accounts, streams and consumers.
     pub(crate) fn anonymous(self) -> impl Serialize {
         let Self { v, verdict, code, summary, servers, watcher_heard, stop, decision } = self;
-        StopReport {
-            v,
-            verdict,
-            code,
-            summary,
-            servers,
-            watcher_heard,
-            stop,
-            decision: AnonymousDecision::of(decision),
-        }
+        let decision = AnonymousDecision::of(decision);
+        StopReport { v, verdict, code, summary, servers, watcher_heard, stop, decision }
     }
 
     /// Returns a one-line progress message for `--wait`, with the reason why the stop isn't safe yet.

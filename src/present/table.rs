@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::assessment::{Assessment, GroupAssessment, Status};
 use super::peers;
 use super::report::words::{clusters, no_answer, shown_or, tolerance};
-use super::report::{CheckReport, FindingReport, lines};
+use super::report::{CheckReport, FindingReport};
 use super::status::{PeerStatus, group_status};
 use super::text::line::{Line, aligned};
 use super::text::names;
@@ -127,7 +127,7 @@ fn group_table(
     let listed: Vec<&PeerStatus> =
         all.iter().filter(|peer| shown == Shown::All || !peer.verdict.is_well()).collect();
     let listed = peers::with_fitted_names(&listed, &all, names, screen);
-    text.extend(peers::table(&listed, screen, true).iter().map(|line| lines::of_screen(line, style)));
+    text.extend(peers::table(&listed, screen, true).iter().map(|line| line.painted(style) + "\n"));
     if let hidden @ 1.. = all.len() - listed.len() {
         text += &format!("  {} not shown\n", counted(hidden as u64, "healthy peer"));
     }

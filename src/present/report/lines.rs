@@ -11,7 +11,6 @@ use crate::base::stamp::Stamp;
 use crate::base::text::printable;
 use crate::message::incidents::OtherSender;
 use crate::message::{ActiveAlert, Event, Heartbeat, State, Status};
-use crate::present::text::line::Line;
 use crate::publish::event::Outgoing;
 
 /// An event as printed by `replay` and `listen`.
@@ -25,27 +24,18 @@ struct EventLine<'a, E> {
 
 /// Returns an event as one line of JSON.
 pub(crate) fn as_json(outgoing: &Outgoing) -> Result<String, serde_json::Error> {
-    let line = EventLine {
-        at: &outgoing.event.timestamp,
-        subject: &outgoing.subject,
-        headers: outgoing.header_pairs().collect(),
-        event: &outgoing.event,
-    };
-    json::document(&line, false)
+    let Outgoing { subject, event, .. } = outgoing;
+    let headers = outgoing.header_pairs().collect();
+    json::document(&EventLine { at: &event.timestamp, subject, headers, event }, false)
 }
 
 /// Returns a received event as one line of JSON. It is passed on unchanged, including fields that this
 /// version does not know.
 pub(crate) fn heard_as_json(subject: &str, raw: &[u8], event: &Event) -> Result<String, serde_json::Error> {
     let headers = event.headers(subject);
+    let headers = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let raw: Option<serde_json::Value> = serde_json::from_slice(raw).ok();
-    let line = EventLine {
-        at: &event.timestamp,
-        subject,
-        headers: headers.iter().map(|(name, value)| (*name, value.as_str())).collect(),
-        event: raw,
-    };
-    json::document(&line, false)
+    json::document(&EventLine { at: &event.timestamp, subject, headers, event: raw }, false)
 }
 
 /// Returns a heartbeat as a line:
@@ -104,11 +94,6 @@ pub(crate) fn missed_as_json(
     incident: &ActiveAlert,
 ) -> Result<String, serde_json::Error> {
     json::document(&serde_json::json!({ "at": at, "subject": subject, "incident": incident }), false)
-}
-
-/// Renders a screen line as text, with its colours and a trailing newline.
-pub(crate) fn of_screen(line: &Line, style: Style) -> String {
-    line.painted(style) + "\n"
 }
 
 /// Returns ` (system …)`, or nothing if the system is not known.

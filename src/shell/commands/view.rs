@@ -16,8 +16,8 @@ use crate::decide::alert::AlertRules;
 use crate::inspect::Inspection;
 use crate::inspect::health::HealthChecks;
 use crate::pipeline::{Settings, Step};
+use crate::present::report::json;
 use crate::present::report::selection::ChosenGroups;
-use crate::present::report::{json, lines};
 use crate::present::status::SystemStatus;
 use crate::present::table::{self, Shown};
 use crate::present::text::line::Line;
@@ -123,7 +123,7 @@ fn watch(config: &ConnectConfig, args: &ViewArgs, out: &mut Out) -> Result<(), F
                     out.write(&json::document(&status.only_problems(), false)?)?;
                 }
                 (ViewFormat::Json, _) => out.write(&json::document(status, false)?)?,
-                (ViewFormat::Table, Some(line)) => out.write(&lines::of_screen(&line, style))?,
+                (ViewFormat::Table, Some(line)) => out.write(&(line.painted(style) + "\n"))?,
                 (ViewFormat::Table, None) => {}
             }
             out.flush()?;
