@@ -304,9 +304,9 @@ impl PostedStates {
     }
 
     /// Records that the in-flight post was rejected. The alerts of a batch are then posted individually, so
-    /// that one invalid alert doesn't block the others. Returns an alert the first time it is rejected
-    /// individually.
-    pub(super) fn record_rejection(&mut self, now: Stamp) -> Option<AlertIdentity> {
+    /// that one invalid alert doesn't block the others. Returns an alert's description for the log the
+    /// first time it is rejected individually.
+    pub(super) fn record_rejection(&mut self, now: Stamp) -> Option<String> {
         self.is_failing = true;
         let mut in_flight = std::mem::take(&mut self.in_flight);
         if in_flight.len() > 1 {
@@ -316,7 +316,10 @@ impl PostedStates {
         let (identity, state) = in_flight.pop()?;
         self.posted_singly.insert(identity.clone());
         self.accepted.insert(identity.clone(), (state, now));
-        self.logged_rejections.insert(identity.clone()).then_some(identity)
+        let [check, peer] =
+            [&identity.check, &identity.peer].map(|label| label.as_deref().unwrap_or_default());
+        let about = format!("{check} {peer}");
+        self.logged_rejections.insert(identity).then(|| format!("alert {} (will retry)", about.trim_end()))
     }
 
     /// When the next alert is due.

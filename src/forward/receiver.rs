@@ -3,17 +3,15 @@
 use super::accepted::AcceptedPosts;
 use super::alertmanager::{AlertmanagerAlerts, PostedStates};
 use super::audience::{ReceiverAudience, Relevance, is_redundant_in_chat};
-use super::identity::AlertIdentity;
 use super::notification::Notification;
 use super::pacing::Priority;
 use super::response::{HttpResponse, Meaning};
 use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
-use super::webhook::{Delivery, RejectionOutcome, WebhookQueue};
+use super::webhook::{Delivery, WebhookQueue};
 use super::{Post, ReceiverKind};
 use crate::base::log::Line;
 use crate::base::stamp::Stamp;
-use crate::base::text::printable;
 use crate::message::State;
 use crate::present::runbook::RunbookUrl;
 
@@ -294,7 +292,7 @@ impl Receiver {
     pub(super) fn handle_response(&mut self, answer: &HttpResponse, now: Stamp) -> Vec<Line> {
         self.in_flight = false;
         let meaning = answer.meaning();
-        let mut delivered = None;
+        let (mut delivered, mut rejected) = (None, None);
         let is_repeated = |delivery: &Delivery| {
             if self.is_already_over {
                 self.accepted.record_already_over(delivery);
@@ -320,15 +318,12 @@ impl Receiver {
             (ReceiverBacklog::Events(queue), Meaning::Later(_) | Meaning::Misdirected) => {
                 queue.record_failure()
             }
-            (ReceiverBacklog::States(posted), Meaning::Refused) => {
-                lines.extend(
-                    posted.record_rejection(now).map(|identity| self.rejected_alert_line(&identity, answer)),
-                );
-            }
-            (ReceiverBacklog::Events(queue), Meaning::Refused) => {
-                let rejection = queue.record_rejection(now);
-                lines.extend(rejection.and_then(|rejection| self.rejected_event_line(&rejection, answer)));
-            }
+            (ReceiverBacklog::States(posted), Meaning::Refused) => rejected = posted.record_rejection(now),
+            (ReceiverBacklog::Events(queue), Meaning::Refused) => rejected = queue.record_rejection(now),
+        }
+        if let Some(rejected) = rejected {
+            let (why, hint) = answer.in_words();
+            lines.push(Line::error(format!("{} rejected {rejected}: {why}", self.name)).hint(hint));
         }
         lines.extend(delivered.map(|post| post.log_line(&self.name)));
         (self.failures, self.retry_at) = match meaning {
@@ -340,28 +335,6 @@ impl Receiver {
         };
         lines.extend(self.log_changes(answer, meaning));
         lines
-    }
-
-    fn rejected_alert_line(&self, identity: &AlertIdentity, answer: &HttpResponse) -> Line {
-        let [check, peer] =
-            [identity.check.as_deref(), identity.peer.as_deref()].map(Option::unwrap_or_default);
-        let about = format!("{check} {peer}");
-        let (why, hint) = answer.in_words();
-        let text = format!("{} rejected alert {} (will retry): {why}", self.name, about.trim_end());
-        Line::error(text).hint(hint)
-    }
-
-    /// Returns a log line when an event is first rejected, and when it is skipped in favour of a newer event.
-    fn rejected_event_line(&self, rejection: &RejectionOutcome, answer: &HttpResponse) -> Option<Line> {
-        let RejectionOutcome { id, again, replaced } = rejection;
-        let (why, hint) = answer.in_words();
-        let (name, id) = (&self.name, printable(id));
-        let text = match (again, replaced) {
-            (_, true) => format!("{name} rejected event {id} (skipping to the incident's next event): {why}"),
-            (false, false) => format!("{name} rejected event {id} (will retry): {why}"),
-            (true, false) => return None,
-        };
-        Some(Line::error(text).hint(hint))
     }
 
     /// Returns log lines when the receiver starts failing, fails for a new reason or recovers, and when

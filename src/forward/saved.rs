@@ -122,9 +122,8 @@ impl SavedForward {
     ) -> Vec<Line> {
         let NotificationRouter { alerts, receivers, .. } = router;
         alerts.restore(std::mem::take(&mut self.alerts), now);
-        match &self.accepted {
-            Some(accepted) => self.restore_accepted(accepted, receivers),
-            None => self.migrate_accepted(alerts, receivers),
+        for receiver in receivers.iter_mut().filter(|receiver| receiver.backlog.queue().is_some()) {
+            receiver.accepted = self.accepted_by(receiver, alerts);
         }
         systems.incidents = Incidents::restore(self.incidents);
         for (system, last) in self.quiet {
@@ -165,27 +164,21 @@ impl SavedForward {
         restore_waiting(self.waiting, &self.fingerprints, receivers, now)
     }
 
-    /// Restores what each webhook has accepted. A newly added webhook starts empty, so the next heartbeat
-    /// sends it the open pages.
-    fn restore_accepted(&self, accepted: &[AcceptedPosts], receivers: &mut [Receiver]) {
-        let Self { waiting, fingerprints, .. } = self;
-        for receiver in receivers.iter_mut().filter(|receiver| receiver.backlog.queue().is_some()) {
-            let by_address = fingerprints.iter().position(|it| !it.is_empty() && *it == receiver.fingerprint);
-            let place = by_address.or_else(|| waiting.iter().position(|(name, _)| *name == receiver.name));
-            receiver.accepted = place.and_then(|place| accepted.get(place)).cloned().unwrap_or_default();
-        }
-    }
-
-    fn migrate_accepted(&self, alerts: &Alerts, receivers: &mut [Receiver]) {
-        let Self { paged, shown, only_critical, .. } = self;
-        for receiver in receivers.iter_mut().filter(|receiver| receiver.backlog.queue().is_some()) {
-            receiver.accepted = match (receiver.audience, only_critical) {
+    /// Returns what a webhook has accepted. A newly added webhook starts empty, so the next heartbeat sends it the
+    /// open pages.
+    fn accepted_by(&self, receiver: &Receiver, alerts: &Alerts) -> AcceptedPosts {
+        let Self { waiting, fingerprints, paged, shown, only_critical, .. } = self;
+        let Some(accepted) = &self.accepted else {
+            return match (receiver.audience, only_critical) {
                 (ReceiverAudience::Pager, _) => AcceptedPosts::of_open(paged.iter()),
                 (_, Some(critical)) => AcceptedPosts::of_open(critical.iter()),
                 (ReceiverAudience::Chat, None) => AcceptedPosts::of_open(shown.iter()),
                 (ReceiverAudience::Program, None) => AcceptedPosts::of_open(alerts.open_incidents().keys()),
             };
-        }
+        };
+        let by_address = fingerprints.iter().position(|it| !it.is_empty() && *it == receiver.fingerprint);
+        let place = by_address.or_else(|| waiting.iter().position(|(name, _)| *name == receiver.name));
+        place.and_then(|place| accepted.get(place)).cloned().unwrap_or_default()
     }
 }
 

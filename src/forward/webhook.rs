@@ -20,6 +20,7 @@ use super::response::{REJECTED_WARNING_RETRY, RETRY_MAX};
 use super::systems::Systems;
 use super::systems::evidence::AlertSubject;
 use crate::base::stamp::Stamp;
+use crate::base::text::printable;
 
 /// The maximum number of events in the queue of one incident.
 pub(crate) const QUEUE_LENGTH_MAX: usize = 16;
@@ -153,17 +154,6 @@ pub(super) struct WebhookQueue {
     is_failing: bool,
     /// How many events were dropped because there were too many incidents.
     pub(super) dropped: u64,
-}
-
-/// What happened to an event that the receiver rejected.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct RejectionOutcome {
-    /// The ID of the rejected event.
-    pub(super) id: String,
-    /// Whether the event had been rejected before.
-    pub(super) again: bool,
-    /// Whether the event was dropped in favour of a newer event of its incident.
-    pub(super) replaced: bool,
 }
 
 impl WebhookQueue {
@@ -332,22 +322,22 @@ impl WebhookQueue {
         }
     }
 
-    /// Records that the in-flight event was rejected. Only its own incident is delayed.
-    pub(super) fn record_rejection(&mut self, now: Stamp) -> Option<RejectionOutcome> {
+    /// Records that the in-flight event was rejected. Only its own incident is delayed. Returns the event's
+    /// description for the log when it is first rejected, and when it is skipped in favour of a newer event.
+    pub(super) fn record_rejection(&mut self, now: Stamp) -> Option<String> {
         let name = self.in_flight.take()?;
         self.is_failing = true;
         let queue = self.queues.get_mut(&name)?;
         queue.rejections = queue.rejections.saturating_add(1);
         let (again, newer) = (queue.rejections > 1, queue.waiting.len() > 1);
-        let id = queue.waiting.front()?.id.clone();
-        let replaced = queue.is_replaced || (again && newer);
-        if replaced {
+        let id = printable(&queue.waiting.front()?.id).into_owned();
+        if queue.is_replaced || (again && newer) {
             self.pop(&name);
-        } else {
-            let longest = if queue.is_critical() { RETRY_MAX } else { REJECTED_WARNING_RETRY };
-            queue.delayed_until = Some(now.plus(if newer { SUPERSEDED_RETRY } else { longest }));
+            return Some(format!("event {id} (skipping to the incident's next event)"));
         }
-        Some(RejectionOutcome { id, again, replaced })
+        let longest = if queue.is_critical() { RETRY_MAX } else { REJECTED_WARNING_RETRY };
+        queue.delayed_until = Some(now.plus(if newer { SUPERSEDED_RETRY } else { longest }));
+        (!again).then(|| format!("event {id} (will retry)"))
     }
 
     /// When the next event is due.
