@@ -34,7 +34,7 @@ use crate::message::{Heartbeat, Monitor, Reason, State};
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::view::{self, AlertedGroup, ClusterView, History, HistoryTimes, SavedHistory, SavedRuns};
 use crate::publish::event::{self, EventContext, Outgoing};
-use crate::publish::system::{KnownSystem, SystemId};
+use crate::publish::system::KnownSystem;
 pub(crate) use follow_up::FollowUp;
 use follow_up::FollowUps;
 pub use input::Input;
@@ -320,7 +320,7 @@ impl Pipeline {
 
     /// Returns another watcher's system ID if it conflicts with the ID that this watcher was configured with.
     /// Each conflicting ID is returned only once.
-    pub(crate) fn take_other_system(&mut self) -> Option<SystemId> {
+    pub(crate) fn take_other_system(&mut self) -> Option<String> {
         self.system.take_other()
     }
 

@@ -14,7 +14,6 @@
 //! share an ID, subscribers treat them as the same system.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
@@ -75,12 +74,6 @@ impl SystemId {
     /// Returns the ID as text.
     pub(crate) fn as_str(&self) -> &str {
         &self.0
-    }
-}
-
-impl fmt::Display for SystemId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 
@@ -149,7 +142,7 @@ impl KnownSystem {
 
     /// Returns the system's former IDs, each with the time it was last used, in nanoseconds since 1970.
     pub(crate) fn former(&self) -> BTreeMap<String, i64> {
-        self.former.iter().map(|(id, until)| (id.to_string(), until.wall_ns())).collect()
+        self.former.iter().map(|(id, until)| (id.0.clone(), until.wall_ns())).collect()
     }
 
     /// Returns the system's other IDs: its recent former IDs, and the ID that a watcher without saved state
@@ -171,13 +164,13 @@ impl KnownSystem {
             }
             aliases.extend(smallest.into_iter().map(SystemId::of_run));
         }
-        aliases.iter().filter(|id| self.id.as_ref() != Some(id)).map(ToString::to_string).collect()
+        aliases.into_iter().filter(|id| self.id.as_ref() != Some(id)).map(|id| id.0).collect()
     }
 
     /// Returns a system ID from the state file or another watcher that conflicts with `--system`. Each
     /// conflict is returned only once.
-    pub(crate) fn take_other(&mut self) -> Option<SystemId> {
-        self.other.clone().filter(|_| std::mem::take(&mut self.unreported))
+    pub(crate) fn take_other(&mut self) -> Option<String> {
+        self.other.clone().filter(|_| std::mem::take(&mut self.unreported)).map(|id| id.0)
     }
 
     /// Generates the system ID from the servers in `view`, if no ID is known yet. Only the active watcher may

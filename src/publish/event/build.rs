@@ -21,6 +21,10 @@ use crate::message::{
 };
 use crate::observe::view::{Answer, ClusterView, EpochFacts, GroupView, History, Opinion, PeerView, Route};
 
+/// In a larger group, a long name is elided without looking at the others. Comparing all names for every
+/// event would take quadratic time when a faulty leader lists thousands of offline peers.
+const COMPARED_PEERS_MAX: usize = 256;
+
 /// The inputs that are shared by all events built from one poll (epoch).
 pub(crate) struct EventContext<'a> {
     /// What is remembered about the servers.
@@ -69,13 +73,10 @@ pub(crate) fn build(transition: &Transition, context: &EventContext<'_>) -> Opti
     let (responders, diagnosis, own) = (Responders::of(group), &alert.diagnosis[..], assets.get(&group.key));
     let advice_context = AdviceContext { view, group, findings, impact, responders, diagnosis, assets: own };
     let cause = reported.and_then(Finding::topic);
-    let mut words =
-        if transition.reason == Reason::Forgotten && context.history.is_retired(&alert.identity.group) {
-            summary::of_retirement(alert)
-        } else {
-            let (reason, counts) = (transition.reason, PeerCounts::new(group, impact, findings));
-            AlertChange { alert, reason, result, check, group, counts, now }.text()
-        };
+    let (reason, counts) = (transition.reason, PeerCounts::new(group, impact, findings));
+    let change = AlertChange { alert, reason, result, check, group, counts, now };
+    let is_retired = reason == Reason::Forgotten && context.history.is_retired(&alert.identity.group);
+    let mut words = if is_retired { summary::of_retirement(alert) } else { change.text() };
     words.caution = reported.and_then(|result| Caution::of(result, advice_context));
     let removal = advice::keep_away(&words.removed).filter(|_| is_resolved);
     let advice =
@@ -90,7 +91,7 @@ pub(crate) fn build(transition: &Transition, context: &EventContext<'_>) -> Opti
         category: check.category.to_owned(),
         severity: alert.severity(),
         state: alert.state,
-        reason: transition.reason,
+        reason,
         incident: alert.incident.clone(),
         seq: alert.sequence,
         since: alert.since.to_string(),
@@ -127,8 +128,7 @@ pub(crate) fn build(transition: &Transition, context: &EventContext<'_>) -> Opti
     let is_local = is_impact_local(group, result);
     event.local_impact = event.impact.clone().filter(|_| is_local);
     let stated = stated_impact(event.impact.as_ref(), event.possible_impact.as_ref(), is_local);
-    let labels = Labels::new(system_name, group, peer, result);
-    let (summary, description) = summarize(alert, words, &labels, stated, event.catch_up.as_ref());
+    let (summary, description) = summarize(change, words, system_name, stated, event.catch_up.as_ref());
     (event.summary, event.description) = (summary, Some(description));
     Some(Outgoing::new(event.subject(context.prefix, alert.subject_name.as_str()), event))
 }
@@ -171,14 +171,13 @@ pub(crate) fn page_summary(
 ) -> Option<String> {
     let AdviceContext { view, group, findings, impact, assets: report, .. } = context;
     let (check, counts) = (check::by_code(alert.identity.check)?, PeerCounts::new(group, impact, findings));
-    let peer = alert.identity.peer.and_then(|id| group.peer(id));
     let (reason, now) = (Reason::Observed, view.epoch.closed);
-    let mut words = AlertChange { alert, reason, result: Some(result), check, group, counts, now }.text();
-    words.caution = Caution::of(result, context);
+    let change = AlertChange { alert, reason, result: Some(result), check, group, counts, now };
+    let words = EventText { caution: Caution::of(result, context), ..change.text() };
     let impact = report.filter(|_| carries_impact(check.code)).map(|report| &report.impact);
     let possible = possible_impact(alert, Some(result), report);
     let stated = stated_impact(impact, possible.as_ref(), is_impact_local(group, Some(result)));
-    Some(summarize(alert, words, &Labels::new(system_name, group, peer, Some(result)), stated, None).0)
+    Some(summarize(change, words, system_name, stated, None).0)
 }
 
 /// Returns what may be down while a peer is stuck, or is running outside the meta group.
@@ -195,9 +194,9 @@ fn possible_impact(
 
 /// Returns the one-line summary and the full description.
 fn summarize(
-    alert: &Alert,
+    AlertChange { alert, result, group, .. }: AlertChange<'_>,
     EventText { mut headline, brief_headlines, peers, mut description, caution, removed }: EventText,
-    labels: &Labels,
+    system_name: Option<&str>,
     impact: Option<(&AssetImpact, ImpactKind)>,
     catch_up: Option<&CatchUp>,
 ) -> (String, String) {
@@ -224,14 +223,19 @@ fn summarize(
             None => headline += " and is catching up",
         }
     }
-    let gone = removed.names().filter(|name| !labels.group_peers.contains(name));
+    let peer = alert.identity.peer.and_then(|id| group.peer(id));
+    let comparable = if group.peers.len() <= COMPARED_PEERS_MAX { &group.peers[..] } else { &[] };
+    let listed = Vec::from_iter(comparable.iter().filter_map(|peer| peer.name.as_ref()).map(Name::to_string));
+    let gone = removed.names().filter(|name| !listed.contains(name));
+    let attribution = result.and_then(|result| result.problem.attribution.as_ref());
+    let places = attribution.into_iter().flat_map(|it| it.names().iter().chain(clusters::all(group)));
     let summary = SummaryParts {
-        system: &labels.system,
+        system: &system_label(system_name, group, peer),
         headline: &printable(&headline),
         brief_headlines: &Vec::from_iter(brief_headlines.iter().map(|it| printable(it).into_owned())),
-        server: labels.server.as_deref(),
-        group_peers: &Vec::from_iter(labels.group_peers.iter().chain(gone).cloned()),
-        places: &labels.places,
+        server: peer.map(PeerView::label).as_deref(),
+        group_peers: &Vec::from_iter(listed.iter().chain(gone).cloned()),
+        places: &Vec::from_iter(places.map(Name::to_string)),
         impact,
         impact_kind: kind,
         peers: peers.as_deref(),
@@ -250,43 +254,6 @@ fn stated_impact<'a>(
     let kind = if is_local { ImpactKind::Local } else { ImpactKind::Certain };
     let possible = possible.filter(|_| impact.is_none_or(|it| it.streams.unavailable == 0));
     possible.map(|possible| (possible, ImpactKind::Possible)).or(impact.map(|impact| (impact, kind)))
-}
-
-/// The system, server and cluster names that a summary may contain. They are shortened if the summary is too
-/// long.
-struct Labels {
-    system: String,
-    server: Option<String>,
-    group_peers: Vec<String>,
-    /// The clusters and other servers that the summary may name as the source of the fault.
-    places: Vec<String>,
-}
-
-impl Labels {
-    /// In a larger group, a long name is elided without looking at the others. Comparing all names for every
-    /// event would take quadratic time when a faulty leader lists thousands of offline peers.
-    const COMPARED_PEERS_MAX: usize = 256;
-
-    fn new(
-        system: Option<&str>,
-        group: &GroupView,
-        peer: Option<&PeerView>,
-        result: Option<&Finding>,
-    ) -> Self {
-        let attribution = result.and_then(|result| result.problem.attribution.as_ref());
-        let places = attribution.into_iter().flat_map(|it| it.names().iter().chain(clusters::all(group)));
-        let comparable = if group.peers.len() <= Self::COMPARED_PEERS_MAX { &group.peers[..] } else { &[] };
-        Self {
-            system: system_label(system, group, peer),
-            server: peer.map(PeerView::label),
-            group_peers: comparable
-                .iter()
-                .filter_map(|peer| peer.name.as_ref())
-                .map(Name::to_string)
-                .collect(),
-            places: places.map(Name::to_string).collect(),
-        }
-    }
 }
 
 /// Whether the unavailable streams and consumers may still work for clients on the other side of a partition.
@@ -449,10 +416,8 @@ mod tests {
         let group = GroupView::unshown(Name::new("default"), Name::default());
         let check = check::by_code("META_006").unwrap();
         let counts = PeerCounts::new(&group, check::impact(&group, &[]), &[]);
-        let words =
-            AlertChange { alert: &alert, reason, result: None, check, group: &group, counts, now }.text();
-        let labels = Labels::new(None, &group, None, None);
-        summarize(&alert, words, &labels, Some((&impact, ImpactKind::Certain)), None).into()
+        let change = AlertChange { alert: &alert, reason, result: None, check, group: &group, counts, now };
+        summarize(change, change.text(), None, Some((&impact, ImpactKind::Certain)), None).into()
     }
 
     #[test]

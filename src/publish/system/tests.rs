@@ -7,7 +7,7 @@ fn now() -> Stamp {
 #[test]
 fn only_valid_system_ids_are_accepted() {
     for good in ["prod", "EU-west.1_a", &"x".repeat(SYSTEM_MAX)] {
-        assert_eq!(SystemId::parse(good).expect("an id").to_string(), good);
+        assert_eq!(SystemId::parse(good).expect("an id").as_str(), good);
     }
     for bad in ["", "a b", "a/b", "größe", "a\n", "*", &"x".repeat(SYSTEM_MAX + 1)] {
         assert_eq!(SystemId::parse(bad), Err(NoSystemId), "{bad:?}");
@@ -19,7 +19,7 @@ fn system_flag_overrides_id_from_other_watcher() {
     let mut known = KnownSystem::given(SystemId::parse("prod").expect("an id"));
     assert_eq!((known.learn("prod", now()), known.take_other()), (Ok(()), None));
     assert_eq!((known.learn("other", now()), known.id()), (Ok(()), Some("prod")));
-    assert_eq!(known.take_other().map(|other| other.to_string()).as_deref(), Some("other"), "it is told");
+    assert_eq!(known.take_other().as_deref(), Some("other"), "it is told");
     assert_eq!((known.learn("other", now()), known.take_other()), (Ok(()), None), "once");
     let mut known = KnownSystem::default();
     assert_eq!(known.id(), None);

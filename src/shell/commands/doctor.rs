@@ -59,7 +59,8 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
         emit(Connection::Watching.failed(failure));
     }
     if let (true, Ok(examined)) = (args.test_alert, &examined) {
-        let system = examined.system.clone().or_else(|| watcher.system.as_ref().map(ToString::to_string));
+        let system =
+            examined.system.clone().or_else(|| watcher.system.as_ref().map(|id| id.as_str().to_owned()));
         let sent = block_on(doctor::test_alert::send(&config, &watcher, system, stop_signal(), &mut emit));
         if let Err(failure) = sent {
             emit(Item::new("test", Outcome::Failed, format!("not sent: {failure}")).next(failure.hint()));
