@@ -27,8 +27,7 @@ impl Stamp {
 
     /// Returns the time since `earlier` on the steady clock; zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
-        let elapsed = self.steady_ns.saturating_sub(earlier.steady_ns);
-        Duration::from_nanos(u64::try_from(elapsed).unwrap_or(0))
+        between(earlier.steady_ns, self.steady_ns)
     }
 
     /// Whether this is `moment` or later, on the steady clock.
@@ -94,7 +93,7 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
     Some((moment, if sign == b'-' { -offset_ns } else { offset_ns }))
 }
 
-/// Returns the time between two wall-clock readings; zero if `later_ns` is before `earlier_ns`.
+/// Returns the time between two readings of one clock; zero if `later_ns` is before `earlier_ns`.
 pub(crate) fn between(earlier_ns: i64, later_ns: i64) -> Duration {
     Duration::from_nanos(u64::try_from(later_ns.saturating_sub(earlier_ns)).unwrap_or(0))
 }

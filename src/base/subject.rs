@@ -1,6 +1,6 @@
 //! Validates NATS subjects, and escapes untrusted text for them.
 
-use super::text::is_hidden;
+use super::text::{escaped, is_hidden};
 
 /// Whether `text` is a valid subject to publish to: it has no empty tokens, wildcards or whitespace.
 pub(crate) fn is_subject(text: &str) -> bool {
@@ -14,19 +14,8 @@ pub(crate) fn subject_token(text: &str) -> String {
     if text.is_empty() {
         return "_".to_owned();
     }
-    let mut token = String::with_capacity(text.len());
-    for character in text.chars() {
-        let unsafe_here = matches!(character, '.' | '*' | '>' | '%') || character.is_whitespace();
-        if unsafe_here || is_hidden(character) {
-            let mut bytes = [0; 4];
-            for byte in character.encode_utf8(&mut bytes).bytes() {
-                token.push_str(&format!("%{byte:02X}"));
-            }
-        } else {
-            token.push(character);
-        }
-    }
-    token
+    let is_unsafe = |c: char| matches!(c, '.' | '*' | '>' | '%') || c.is_whitespace() || is_hidden(c);
+    escaped(text, is_unsafe, |c| c.to_string().bytes().map(|byte| format!("%{byte:02X}")).collect())
 }
 
 #[cfg(test)]

@@ -9,15 +9,20 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     if !text.chars().any(is_hidden) {
         return Cow::Borrowed(text);
     }
-    let mut shown = String::with_capacity(text.len() + 16);
+    Cow::Owned(escaped(text, is_hidden, |character| character.escape_unicode().to_string()))
+}
+
+/// Replaces each character for which `is_unsafe` holds with its `code`.
+pub(crate) fn escaped(text: &str, is_unsafe: impl Fn(char) -> bool, code: impl Fn(char) -> String) -> String {
+    let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
-        if is_hidden(character) {
-            shown.push_str(&format!("\\u{{{:x}}}", u32::from(character)));
+        if is_unsafe(character) {
+            shown.push_str(&code(character));
         } else {
             shown.push(character);
         }
     }
-    Cow::Owned(shown)
+    shown
 }
 
 /// Whether a character is unprintable: a control character, a line separator, or a directional or zero-width

@@ -13,7 +13,9 @@ mod truncate;
 use crate::decide::advice::shell_quoted;
 use crate::message::{Advice, Cause, Event, Severity};
 
-pub(crate) use build::{EventContext, build, event_epoch, event_group, evidence, opinion, page_summary};
+pub(crate) use build::{
+    EventContext, build, count_excess, event_epoch, event_group, evidence, opinion, page_summary,
+};
 pub(crate) use counts::{
     GROUPS_NAMED_MAX, PeerCounts, failures_survived, peers_online, peers_online_as_listed,
     peers_online_briefly, sums, without_a_list,

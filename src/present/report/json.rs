@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::base::text::printable;
+use crate::base::text::{escaped, printable};
 
 /// Serializes `value` as compact or indented JSON, with a trailing newline.
 ///
@@ -27,15 +27,9 @@ fn escape_hidden(json: String) -> String {
 
 /// Writes the characters of a JSON text for which `is_unsafe` holds as `\u` escapes.
 pub(crate) fn escape(json: &str, is_unsafe: impl Fn(char) -> bool) -> String {
-    let mut text = String::with_capacity(json.len());
-    for character in json.chars() {
-        if is_unsafe(character) {
-            text.extend(character.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
-        } else {
-            text.push(character);
-        }
-    }
-    text
+    escaped(json, is_unsafe, |character| {
+        character.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")).collect()
+    })
 }
 
 #[cfg(test)]

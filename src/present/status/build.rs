@@ -111,14 +111,7 @@ impl SystemStatus {
         let own_summary = summary(assessment, &own, own_counts);
         let omitted_incidents = own_counts.incidents - own.len() as u64;
         let (incidents, title) = with_missed(own, &assessment.missed, login);
-        let groups = groups(assessment, limits);
         let counts = Counts { incidents: incidents.len() as u64 + omitted_incidents, ..own_counts };
-        let omitted = [
-            ("groups", counts.groups - groups.len() as u64),
-            ("incidents", omitted_incidents),
-            ("notes", view.remarks().count().saturating_sub(NOTES_MAX) as u64),
-        ];
-        let omitted = omitted.into_iter().filter(|(_, omitted)| *omitted > 0);
         Self {
             v: 1,
             timestamp: view.epoch.closed.to_string(),
@@ -129,11 +122,15 @@ impl SystemStatus {
             interval_ms: heartbeat.interval_ms,
             epoch: EpochStatus { number: view.epoch.number, ended, expected, heard, missing, elapsed_ms },
             counts,
-            groups,
+            groups: groups(assessment, limits),
             incidents,
             recent: recent.0.clone().into(),
             notes: view.remarks().take(NOTES_MAX).cloned().collect(),
-            left_out: omitted.map(|(list, omitted)| (list.to_owned(), omitted)).collect(),
+            left_out: event::count_excess(&[
+                ("groups", assessment.groups.len(), limits.groups),
+                ("incidents", assessment.incidents.len(), limits.incidents),
+                ("notes", view.remarks().count(), NOTES_MAX),
+            ]),
             watcher: WatcherStatus {
                 monitor: monitor.clone(),
                 since: since.to_string(),

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::message::{Event, Reason, Severity, State};
+use crate::message::{ActiveAlert, Event, Reason, Severity, State};
 use crate::observe::epoch::Counts;
 use crate::observe::view::EpochFacts;
 use crate::present::assessment::Status;
@@ -46,21 +46,14 @@ pub(crate) struct RecentEvents(pub(super) VecDeque<RecentEvent>);
 
 impl RecentEvents {
     pub(crate) fn take(&mut self, event: &Event) {
-        let peer = event.peer.as_ref();
+        let ActiveAlert { check, group, name, state, severity, incident, seq, .. } =
+            ActiveAlert::reported_by(event);
+        let (at, summary) = (event.timestamp.clone(), event.summary.clone());
+        let (reason, status) = (event.reason, Status::of_event(event));
+        let recent =
+            RecentEvent { at, check, group, name, state, reason, severity, status, incident, seq, summary };
         self.0.truncate(RECENT_MAX - 1);
-        self.0.push_front(RecentEvent {
-            at: event.timestamp.clone(),
-            check: event.check.clone(),
-            group: event.group.name.clone(),
-            name: peer.map_or("_", |peer| peer.name.as_deref().unwrap_or(&peer.id)).to_owned(),
-            state: event.state,
-            reason: event.reason,
-            severity: event.severity,
-            status: Status::of_event(event),
-            incident: event.incident.clone(),
-            seq: event.seq,
-            summary: event.summary.clone(),
-        });
+        self.0.push_front(recent);
     }
 }
 

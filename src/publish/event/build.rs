@@ -305,18 +305,17 @@ fn left_out(group: &GroupView, peer: Option<&PeerView>, view: &ClusterView) -> B
     });
     let epoch = &view.epoch;
     let missing = epoch.expected.saturating_sub(epoch.heard).max(epoch.missing.len());
-    let lists = [
+    count_excess(&[
         ("clusters", group.clusters.len(), LIST_MAX),
         ("routes", routes, LIST_MAX),
         ("reporters", opinions, LIST_MAX),
         ("missing", missing, LIST_MAX),
         ("notes", view.remarks().count(), NOTES_MAX),
-    ];
-    count_excess(&lists)
+    ])
 }
 
 /// Returns a `left_out` field, from the name, the length and the limit of each list.
-pub(super) fn count_excess(lists: &[(&str, usize, usize)]) -> BTreeMap<String, u64> {
+pub(crate) fn count_excess(lists: &[(&str, usize, usize)]) -> BTreeMap<String, u64> {
     let truncated = lists.iter().filter(|(_, entries, max)| entries > max);
     truncated.map(|(list, entries, max)| ((*list).to_owned(), (entries - max) as u64)).collect()
 }
