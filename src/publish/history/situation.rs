@@ -81,7 +81,10 @@ impl IncidentLog {
     ) -> Vec<Situation> {
         let mut records = self.worst_first();
         records.retain(|record| !record.events.is_empty());
-        records.sort_by_key(|record| std::cmp::Reverse((record.is_open(), record.ended.as_ref())));
+        // A lost quorum comes first, because its plan covers all servers, and the steps for one of them can be unsafe.
+        records.sort_by_key(|it| {
+            std::cmp::Reverse((it.is_open(), it.ended.as_ref(), it.check == code::META_006))
+        });
         let situation = |record: &&IncidentRecord| {
             let mut situation = Situation::of(record, now);
             let group =

@@ -273,3 +273,14 @@ fn plan_names_only_the_removals_of_its_incident() {
     assert_eq!(own(log_of([event("a", 1, Firing)])), ["before", "during", "after"]);
     assert_eq!(own(log_of([event("a", 1, Firing), event("a", 2, Resolved)])), ["before", "during"]);
 }
+
+#[test]
+fn plan_for_a_lost_quorum_comes_before_those_of_its_peers() {
+    let mut quorum = event("b", 2, Firing);
+    (quorum.event.check, quorum.event.peer, quorum.event.since) =
+        ("META_006".into(), None, at(2).to_string());
+    let mut later = event("c", 3, Firing);
+    later.event.since = at(3).to_string();
+    let log = log_of([event("a", 1, Firing), quorum, later]);
+    assert_eq!(log.situations(None, at(10))[0].check, "META_006");
+}
