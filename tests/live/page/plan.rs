@@ -92,11 +92,7 @@ async fn get(from: &str, to: SocketAddr, host: &str, path: &str) -> String {
 async fn plan_follows_a_crash_and_a_removal() {
     let crash = Crash::start(&[]).await;
     let logs = format!("kubectl logs --previous {}", crash.victim);
-    let facts = [
-        "1. (Skip: for a removed server)",
-        "(Omitted: for 2.12.14 and 2.14.4)",
-        &logs,
-    ];
+    let facts = ["1. (Skip: for a removed server)", "(Omitted: for 2.12.14 and 2.14.4)", &logs];
     crash.plan_with("", "kubernetes", &facts).await;
     crash
         .plan_with("lost-store", "hosts", &["edit 'PAYROLL' --retention limits", "2. (Skip: for several"])
