@@ -33,7 +33,7 @@ impl Caution {
             [ProbableCause::CannotWrite, ProbableCause::ReplicasCannotWrite, ProbableCause::Standalone];
         let loses_messages = finding.problem.has_write_errors
             || finding.problem.probable_cause.is_some_and(|cause| causes.contains(&cause))
-            || upgrade_first(finding, context).is_some();
+            || upgrade_first(finding, context.group, context.responders, context.assets).is_some();
         may_lack_meta_log.then_some(Self::RestartOrReload).or(loses_messages.then_some(Self::Restart))
     }
 

@@ -54,7 +54,7 @@ pub(crate) fn for_finding(finding: &Finding, context: AdviceContext<'_>) -> Vec<
     if finding.problem.has_write_errors {
         steps = with_copy_step(context.group, steps);
     }
-    steps.splice(..0, upgrade_first(finding, context));
+    steps.splice(..0, upgrade_first(finding, context.group, context.responders, context.assets));
     let is_group_down = finding.peer.is_none() && finding.about() == Subject::Membership;
     if let Some(warning) = removal::warning_for(finding, context.group) {
         steps.insert(0, warning);
