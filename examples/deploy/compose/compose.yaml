@@ -9,7 +9,7 @@
 name: metawatch
 
 x-metawatch: &metawatch
-  image: metawatch:2.0.0
+  image: metawatch:2.1.0
   # Use only the local image, because a public registry may have someone else's under this name.
   pull_policy: never
   restart: unless-stopped

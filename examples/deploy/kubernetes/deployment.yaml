@@ -46,7 +46,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: metawatch }
       containers:
         - name: metawatch
-          image: metawatch:2.0.0
+          image: metawatch:2.1.0
           args: [run]
           env:
             # Required: the name of this NATS system in notifications, such as prod-east. It must be unique among your

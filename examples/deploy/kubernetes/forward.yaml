@@ -50,7 +50,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: forward
-          image: metawatch:2.0.0
+          image: metawatch:2.1.0
           args:
             - forward
             # List every Alertmanager pod, because they don't share alerts and a Service would reach only one of them.

@@ -34,7 +34,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: gate
-          image: metawatch:2.0.0
+          image: metawatch:2.1.0
           # The readiness probe does the checking. This command only keeps the container running and logs alerts.
           args: [listen]
           env:

@@ -13,7 +13,7 @@
 # first upgrade with --set metawatch.addUser=false, and then without that flag once all NATS pods are ready. Don't
 # pass --wait the first time, because the watcher with the volume isn't ready until its user exists.
 metawatch:
-  image: metawatch:2.0.0
+  image: metawatch:2.1.0
   # Adds the user `metawatch`. Set to false to leave the server configuration unchanged.
   addUser: true
   # More users with the permissions below, for changing the password. Maps each name to a bcrypt hash.
