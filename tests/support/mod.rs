@@ -19,10 +19,10 @@ use metawatch::subscriber::Event;
 use serde_json::Value;
 
 /// The commits of all releases, oldest first. Each has a directory in `tests/data/releases`.
-pub(crate) const RELEASES: [&str; 20] = [
+pub(crate) const RELEASES: [&str; 21] = [
     "ae79cf5", "56180db", "7cbc2ad", "ceade69", "4849147", "61dccd4", "fa4bd9a", "294a590", "1b37eb2",
     "be830ff", "0ae168f", "7b54c78", "6403f32", "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833",
-    "4902ce3", "cfbede3",
+    "4902ce3", "cfbede3", "9f12e36",
 ];
 
 /// The release whose interfaces must keep working.

@@ -201,10 +201,8 @@ mod tests {
 
     #[tokio::test]
     async fn reads_files_of_earlier_releases() {
-        for release in [
-            "61dccd4", "fa4bd9a", "294a590", "1b37eb2", "be830ff", "0ae168f", "7b54c78", "6403f32",
-            "3256010", "f1c0e48", "118b6a5", "6d2288f", "cf42833", "4902ce3", "cfbede3",
-        ] {
+        // The releases before these saved no user and no date.
+        for release in &crate::support::RELEASES[5..] {
             let content =
                 || read(&crate::support::path(&format!("releases/{release}/run.state.servers"))).unwrap();
             let Content { given, advertised, saved_at, .. } = content();
