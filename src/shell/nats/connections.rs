@@ -150,7 +150,7 @@ impl<'a> Connections<'a> {
     async fn lister(&mut self) -> Result<&mut AssetLister, Failure> {
         let link = match (self.lister.take(), &mut self.renewed) {
             (Some(lister), _) => lister.link,
-            (None, Some(links)) => links.renew().await.or_else(|why| links.take_previous().ok_or(why))?,
+            (None, Some(links)) => links.renew().await.or_else(|why| links.fallback().ok_or(why))?,
             (None, None) => {
                 // The poller's server reaches the most other servers.
                 let preferred =

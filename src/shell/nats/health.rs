@@ -238,7 +238,7 @@ pub(super) async fn round(
 ) -> HealthResponses {
     let (link, connect_failure) = match links.renew().await {
         Ok(new) => (Some(new), None),
-        Err(failure) => (links.take_previous(), Some(failure.message)),
+        Err(failure) => (links.fallback(), Some(failure.message)),
     };
     let Some(link) = link else { return HealthResponses { connect_failure, ..HealthResponses::default() } };
     let responses =

@@ -28,8 +28,13 @@ impl RenewedLink {
 
     /// Returns the previous connection, if it is still open. The polling connection may have moved to another server
     /// since, but any server can pass our requests on.
-    pub(super) fn take_previous(&mut self) -> Option<Link> {
-        self.previous.take().filter(|link| link.failover_handle().address().is_some())
+    ///
+    /// The last resort is the polling connection itself, because clients can use up the descriptors of a restarted
+    /// server before we have opened another. A large reply can delay a poll there, but a failed stream would otherwise
+    /// page nobody.
+    pub(super) fn fallback(&mut self) -> Option<Link> {
+        let is_open = |link: &Link| link.failover_handle().address().is_some();
+        self.previous.take().filter(is_open).or_else(|| Some(self.observing.share()).filter(is_open))
     }
 
     pub(super) fn keep(&mut self, link: Link) {

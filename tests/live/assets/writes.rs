@@ -263,6 +263,30 @@ async fn pages_when_descriptors_run_out_after_a_switch_back() {
     assert_descriptors_page(&mut cluster, &app, &mut events).await;
 }
 
+/// This is the state after a restart, if clients take all descriptors before the watcher opens its other connections.
+#[tokio::test]
+async fn pages_when_descriptors_run_out_with_only_the_polling_connection() {
+    let (mut cluster, app, _) = with_a_stream(Layout::cluster(3).version(Some("2.15.1"))).await;
+    let (_watcher, mut events) = watch(&cluster, "s1").await;
+    await_kept_connections(&cluster).await;
+    let admin = Application(connect(&cluster.url("s1"), "admin").await);
+    if limit_descriptors(&mut cluster, "s1", 3).await.is_none() {
+        return skipped("failed writes, because there is no prlimit");
+    }
+    let server = format!("$SYS.REQ.SERVER.{}", admin.0.server_info().server_id);
+    let list = admin.request_with_retry(&format!("{server}.CONNZ"), &json!({})).await.unwrap();
+    let connections = list["data"]["connections"].as_array().unwrap().iter();
+    let kept = Vec::from_iter(connections.filter(|it| it["name"].to_string().contains("-inventory")));
+    assert!(kept.len() >= 2, "{list:#}");
+    for connection in kept {
+        admin
+            .request_with_retry(&format!("{server}.KICK"), &json!({"cid": connection["cid"]}))
+            .await
+            .unwrap();
+    }
+    assert_descriptors_page(&mut cluster, &app, &mut events).await;
+}
+
 /// Waits until the watcher has connected to s1 for a refresh and for its first health checks.
 async fn await_kept_connections(cluster: &Cluster) {
     let admin = Application(connect(&cluster.url("s1"), "admin").await);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_nats::connection::State as ClientState;
 use async_nats::{Client, ServerAddr, ServerInfo};
 use futures_util::{FutureExt, StreamExt};
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -62,6 +62,14 @@ impl FailoverHandle {
         }
         dialer.renew().await;
         Ok(round(&dialer, ConnectTimeout::in_turn(dialer.config.timeout)).await?.0)
+    }
+
+    /// Returns this connection as another `Link`. That gets no events, so its failed requests only time out.
+    pub(crate) fn share(&self) -> Link {
+        let (sender, events) = mpsc::channel(1);
+        // A closed channel would mean that the connection has closed.
+        tokio::spawn(async move { sender.closed().await });
+        Link { client: self.client.clone(), events, state: Arc::clone(&self.state) }
     }
 
     /// Returns the connected address, or `None` while disconnected. A stale address must not be returned,
