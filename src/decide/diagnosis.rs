@@ -363,7 +363,7 @@ pub(crate) fn of_the_group(group: &GroupView, replies: &Replies) -> Option<(BTre
     // A server lists only the other peers. If none of the responding servers appears in any list, they are
     // all unknown to the group.
     let expected: BTreeSet<PeerId> = first.peers.keys().copied().collect();
-    let agreed = raft.iter().all(|raft| raft.peers.keys().copied().collect::<BTreeSet<_>>() == expected);
+    let agreed = raft.iter().all(|raft| raft.unreadable_peers == 0 && raft.peers.keys().eq(&expected));
     let unseen = raft.iter().all(|raft| raft.leader.is_some() && !sees_its_leader(raft));
     let answering = |id: &PeerId| raft.iter().any(|raft| raft.server.peer == *id);
     let strangers = agreed && raft.len() > 1 && !expected.iter().any(answering);
@@ -423,7 +423,7 @@ fn contacts(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
         }
         let name = peer_label(id, raft, group);
         return match raft.peers.get(&id) {
-            None if leads => Some(format!("does not list {name}")),
+            None if leads && raft.unreadable_peers == 0 => Some(format!("does not list {name}")),
             Some(peer) if leads && peer.last_seen.is_none() => {
                 Some(format!("has not heard from {name} since becoming leader"))
             }

@@ -307,6 +307,8 @@ fn identical_raftz_reports_are_combined() {
     assert_eq!(said(Some("s2"), follower("s2")), "follows s1, which it last saw 0.7 s ago");
     let lacks = raftz("s1", r#""state":"LEADER","leader":"k2My6qdB","peers":{}"#);
     assert_eq!(said(Some("s3"), lacks), "does not list s3");
+    let unreadable = raftz("s1", r#""state":"LEADER","leader":"k2My6qdB","peers":[1]"#);
+    assert_eq!(said(Some("s3"), unreadable), "");
 }
 
 #[test]
