@@ -108,6 +108,10 @@ impl AcceptedPosts {
         if post.is_resolution && !post.has_own_key {
             return;
         }
+        self.insert(delivery, post);
+    }
+
+    fn insert(&mut self, delivery: &Delivery, post: AcceptedPost) {
         if self.0.len() >= QUEUES_MAX {
             let least = self.0.iter().min_by_key(|(_, post)| (!post.is_resolution, post.at_ns));
             if let Some(least) = least.map(|(incident, _)| incident.clone()) {
@@ -122,8 +126,8 @@ impl AcceptedPosts {
     /// that reverts to an older state will use the same key for the real resolution.
     pub(super) fn record_already_over(&mut self, delivery: &Delivery) {
         if delivery.is_resolution {
-            let last = self.0.entry(delivery.queue_key.clone()).or_default();
-            last.seq = last.seq.max(delivery.seq);
+            let last = self.0.remove(&delivery.queue_key).unwrap_or_default();
+            self.insert(delivery, AcceptedPost { seq: last.seq.max(delivery.seq), ..last });
         }
     }
 
@@ -149,5 +153,23 @@ impl AcceptedPosts {
                 (false, false) => pages_with_used_id,
                 (true, true) => false,
             }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outdated_resolutions_are_bounded_and_evict_no_open_page() {
+        let delivery = |key: usize, is_end: bool| -> Delivery {
+            let saved =
+                serde_json::json!({"id": "id", "lane": key.to_string(), "is_end": is_end, "body": "{}"});
+            serde_json::from_value(saved).unwrap()
+        };
+        let mut accepted = AcceptedPosts::default();
+        accepted.record(&delivery(0, false), Stamp::new(0, 1));
+        (1..=2 * QUEUES_MAX).for_each(|key| accepted.record_already_over(&delivery(key, true)));
+        assert_eq!((accepted.0.len(), accepted.0.contains_key("0")), (QUEUES_MAX, true));
     }
 }
