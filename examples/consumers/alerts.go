@@ -37,6 +37,7 @@ func (a alert) isCritical() bool { return a.Severity == "critical" }
 type group struct {
 	Name      string
 	Answering *int
+	Quorum    int
 }
 
 type heartbeat struct {
@@ -64,19 +65,20 @@ func (h heartbeat) seesNoMember() bool {
 	return true
 }
 
-// A lost site (META_101) can stay down for days, so its alert covers only its own group.
+// A server or a site can stay down for days, so its alert must not hide a later outage of the others.
 func (h heartbeat) reportsOutage() bool {
-	isOutage := func(a alert) bool {
-		return a.isCritical() && slices.Contains([]string{"META_001", "META_006", "META_101"}, a.Check)
-	}
-	everyGroupPages := true
 	for _, g := range h.Groups {
-		pages := func(a alert) bool { return isOutage(a) && a.Group == g.Name }
-		everyGroupPages = everyGroupPages && slices.ContainsFunc(h.Active, pages)
+		counts := map[string]int{}
+		for _, a := range h.Active {
+			if a.isCritical() && a.Group == g.Name {
+				counts[a.Check]++
+			}
+		}
+		if counts["META_006"]+counts["META_101"] == 0 && counts["META_001"] < max(g.Quorum, 1) {
+			return false
+		}
 	}
-	return slices.ContainsFunc(h.Active, func(a alert) bool {
-		return isOutage(a) && (a.Check != "META_101" || everyGroupPages)
-	})
+	return slices.ContainsFunc(h.Active, alert.isCritical)
 }
 
 type openPage struct {
@@ -106,12 +108,12 @@ func (s *system) onHeartbeat(name string, beat heartbeat) {
 	s.interval = min(3600, beat.IntervalMs/1000)
 	s.heartbeatDue = s.now + max(20, 4*min(before, s.interval))
 	s.hadMetaGroup = s.hadMetaGroup || len(beat.Groups) > 0
+	isPaging := s.openPages(name, beat)
 	if beat.seesNoMember() && !beat.reportsOutage() && (s.hadMetaGroup || beat.Epoch.Heard == 0) {
 		s.sightDue = min(s.sightDue, s.now+60)
 		return
 	}
 	s.sightDue = math.Inf(1)
-	isPaging := s.openPages(name, beat)
 	s.endPages(beat, isPaging)
 }
 

@@ -15,7 +15,8 @@ import { connect, credsAuthenticator } from "@nats-io/transport-node";
  * @typedef {{check: string, group: string, peer?: string, state: string, severity: string, summary?: string,
  *   quorum_incident?: string}} Alert
  * @typedef {{system?: string, system_aliases?: string[], status: string, summary: string, calm?: boolean,
- *   interval_ms: number, incidents: number, active: Alert[], groups: {name: string, answering?: number}[],
+ *   interval_ms: number, incidents: number, active: Alert[],
+ *   groups: {name: string, answering?: number, quorum?: number}[],
  *   epoch: {heard: number}, left_out?: {groups?: number}}} Heartbeat
  */
 
@@ -31,12 +32,18 @@ const about = (alert) => `${alert.check}/${alert.group}/${alert.peer ?? "_"}`;
 const seesNoMember = (beat) =>
   beat.left_out?.groups ? !beat.epoch.heard : beat.groups.every((group) => group.answering === 0);
 
-/** A lost site (META_101) can stay down for days, so its alert covers only its own group. @param {Heartbeat} beat */
+/**
+ * A server or a site can stay down for days, so its alert must not hide a later outage of the others.
+ * @param {Heartbeat} beat
+ */
 function reportsOutage(beat) {
-  const outages = ["META_001", "META_006", "META_101"];
-  const critical = beat.active.filter((alert) => alert.severity === "critical" && outages.includes(alert.check));
-  const everyGroupPages = beat.groups.every((group) => critical.some((alert) => alert.group === group.name));
-  return critical.some((alert) => alert.check !== "META_101" || everyGroupPages);
+  const critical = beat.active.filter((alert) => alert.severity === "critical");
+  const reported = beat.groups.map(({ name, quorum = 1 }) => {
+    const checks = critical.filter((alert) => alert.group === name).map((alert) => alert.check);
+    const offline = checks.filter((check) => check === "META_001").length;
+    return checks.includes("META_006") || checks.includes("META_101") || offline >= quorum;
+  });
+  return critical.length > 0 && reported.every(Boolean);
 }
 
 /** Tracks the open alerts of one NATS system. */
@@ -58,9 +65,6 @@ class System {
     this.interval = Math.min(3600, beat.interval_ms / 1000 || 0);
     this.heartbeatDue = this.now + Math.max(20, 4 * Math.min(before, this.interval));
     this.hadMetaGroup ||= beat.groups.length > 0;
-    const isBlind = seesNoMember(beat) && !reportsOutage(beat) && (this.hadMetaGroup || !beat.epoch.heard);
-    this.sightDue = isBlind ? Math.min(this.sightDue, this.now + 60) : Infinity;
-    if (isBlind) return;
 
     // Rule 1: page for each critical alert that is not part of a lost quorum.
     const paging = critical.filter((alert) => !alert.quorum_incident);
@@ -70,6 +74,10 @@ class System {
       if (!open) page(key, alert.summary ?? beat.summary);
       this.pages.set(about(alert), { key, listedAt: this.now });
     }
+
+    const isBlind = seesNoMember(beat) && !reportsOutage(beat) && (this.hadMetaGroup || !beat.epoch.heard);
+    this.sightDue = isBlind ? Math.min(this.sightDue, this.now + 60) : Infinity;
+    if (isBlind) return;
 
     // Rule 2: resolve an alert once it has been gone for 5 seconds, because another watcher may still list it.
     const isCalm = beat.calm || beat.status === "ok";

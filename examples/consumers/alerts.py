@@ -42,11 +42,14 @@ def sees_no_member(beat: Json) -> bool:
 
 
 def reports_outage(beat: Json) -> bool:
-    # A lost site (META_101) can stay down for days, so its alert covers only its own group.
-    outages = ("META_001", "META_006", "META_101")
-    critical = [it for it in beat["active"] if it["severity"] == "critical" and it["check"] in outages]
-    every_group_pages = all(any(it["group"] == group["name"] for it in critical) for group in beat["groups"])
-    return any(it["check"] != "META_101" or every_group_pages for it in critical)
+    # A server or a site can stay down for days, so its alert must not hide a later outage of the others.
+    critical = [it for it in beat["active"] if it["severity"] == "critical"]
+
+    def is_reported(group: Json) -> bool:
+        checks = [it["check"] for it in critical if it["group"] == group["name"]]
+        return "META_006" in checks or "META_101" in checks or checks.count("META_001") >= group.get("quorum", 1)
+
+    return bool(critical) and all(is_reported(group) for group in beat["groups"])
 
 
 class System:
@@ -66,10 +69,6 @@ class System:
         before, self.interval = self.interval, min(3600, beat["interval_ms"] / 1000)
         self.heartbeat_due = self.now + max(20, 4 * min(before, self.interval))
         self.had_meta_group |= bool(beat["groups"])
-        if sees_no_member(beat) and not reports_outage(beat) and (self.had_meta_group or not beat["epoch"]["heard"]):
-            self.sight_due = min(self.sight_due, self.now + 60)
-            return
-        self.sight_due = math.inf
 
         # Rule 1: page for each critical alert that is not part of a lost quorum.
         paging = [about for about, it in critical.items() if "quorum_incident" not in it]
@@ -78,6 +77,11 @@ class System:
             if about not in self.pages:
                 page(key, alerts[about].get("summary", beat["summary"]))
             self.pages[about] = key, self.now
+
+        if sees_no_member(beat) and not reports_outage(beat) and (self.had_meta_group or not beat["epoch"]["heard"]):
+            self.sight_due = min(self.sight_due, self.now + 60)
+            return
+        self.sight_due = math.inf
 
         # Rule 2: resolve an alert once it has been gone for 5 seconds, because another watcher may still list it.
         is_calm = beat.get("calm") or beat["status"] == "ok"

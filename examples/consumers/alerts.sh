@@ -15,11 +15,12 @@ def end_page($key): .out += ["all well \($key)"];
 def about: "\(.check)/\(.group)/\(.peer // "_")";
 def sees_no_member: if .left_out.groups then .epoch.heard == 0 else all(.groups[]; .answering == 0) end;
 
-# A lost site (META_101) can stay down for days, so its alert covers only its own group.
+# A server or a site can stay down for days, so its alert must not hide a later outage of the others.
 def reports_outage:
-  (.active | map(select(.severity == "critical" and (.check | IN("META_001", "META_006", "META_101"))))) as $critical
-  | ([.groups[].name] - [$critical[].group] == []) as $every_group_pages
-  | any($critical[]; .check != "META_101" or $every_group_pages);
+  (.active | map(select(.severity == "critical"))) as $critical
+  | $critical != [] and all(.groups[]; . as $group
+      | [$critical[] | select(.group == $group.name) | .check]
+      | any(IN("META_006", "META_101")) or (map(select(. == "META_001")) | length) >= ($group.quorum // 1));
 
 # The state of one NATS system. pages holds the key of each open alert, and when it was last listed.
 def new_system: {now: 0, pages: {}, heartbeat_due: 20, sight_due: infinite, interval: 3600, out: []};
@@ -61,9 +62,10 @@ def on_heartbeat($beat):
   | .interval = ([3600, $beat.interval_ms / 1000] | min)
   | .heartbeat_due = .now + ([20, 4 * ([$before, .interval] | min)] | max)
   | .had_meta_group = (.had_meta_group or $beat.groups != [])
+  | open_pages($beat; $paging)
   | if ($beat | sees_no_member and (reports_outage | not)) and (.had_meta_group or $beat.epoch.heard == 0)
     then .sight_due = ([.sight_due, .now + 60] | min)
-    else .sight_due = infinite | open_pages($beat; $paging) | end_pages($beat; $paging) end;
+    else .sight_due = infinite | end_pages($beat; $paging) end;
 
 # Passes a heartbeat to its system. The empty ID is for a system whose ID is not known yet.
 def route($beat):

@@ -145,13 +145,13 @@ impl System {
         let timeout = Duration::from_millis(heartbeat.interval_ms.min(last_interval_ms)).saturating_mul(4);
         self.heartbeat_due = now.saturating_add(timeout.clamp(QUIET_MIN, QUIET_MAX));
         self.had_meta_group |= !heartbeat.groups.is_empty();
+        let mut changes = self.open_pages(id, heartbeat, now);
         // Don't page for servers that respond but have never had a meta group, such as a standalone server.
         if heartbeat.is_blind() && (self.had_meta_group || heartbeat.epoch.heard == 0) {
             self.blind_since.get_or_insert(now);
-            return Vec::new();
+            return changes;
         }
         self.blind_since = None;
-        let mut changes = self.open_pages(id, heartbeat, now);
         changes.extend(self.resolve_pages(heartbeat, now).into_iter().map(|key| PageChange::Ended { key }));
         changes
     }

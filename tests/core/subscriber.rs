@@ -137,6 +137,10 @@ fn heartbeat(words: &str) -> Heartbeat {
             "ok" => (beat["status"], beat["calm"]) = (json!("ok"), json!(true)),
             "unknown" => {}
             "blind" => (beat["groups"], beat["epoch"]["heard"]) = (json!([]), json!(0)),
+            "hung" => {
+                let group = &mut beat["groups"][0];
+                (group["name"], group["answering"], group["quorum"]) = (json!("g"), json!(0), json!(2));
+            }
             "standalone" => (beat["groups"], beat["epoch"]["heard"]) = (json!([]), json!(1)),
             "slow" => beat["interval_ms"] = json!(10_000),
             "nameless" => beat["system"] = Value::Null,
@@ -190,7 +194,7 @@ fn missing_first_heartbeat_pages_after_startup_grace() {
 
 #[test]
 fn pager_opens_and_resolves_pages() {
-    let stories: [(&[(&str, u64)], &str); 14] = [
+    let stories: [(&[(&str, u64)], &str); 17] = [
         (&[("s3:suspected", 2), ("s3", 10), ("ok", 30)], "3+s3 16-s3"),
         (&[("s3", 10), ("unknown", 90)], "1+s3"),
         (
@@ -203,6 +207,9 @@ fn pager_opens_and_resolves_pages() {
         (&[("ok", 10), ("", 29), ("s3", 30)], "30+s3"),
         (&[("", 20), ("standalone", 120)], "11+quiet 21-quiet"),
         (&[("blind", 120)], "61+quiet"),
+        (&[("s3", 10), ("hung s3", 90), ("s3", 91)], "1+s3 71+quiet 91-quiet"),
+        (&[("hung s3", 90)], "1+s3 61+quiet"),
+        (&[("hung s2 s3", 90)], "1+s2 1+s3"),
         (&[("ok", 10), ("standalone", 120)], "71+quiet"),
         (&[("ok", 9), ("ok slow", 10), ("", 60)], "31+quiet"),
         (&[("ok", 8), ("ok slow", 10), ("", 60)], "51+quiet"),

@@ -360,7 +360,7 @@ async fn repeat(sender: &Client, seconds: u64, beats: &[&Value]) {
 }
 
 /// The alert about a lost site covers only that site, and not a watcher that can no longer poll the hub. Neither
-/// does the hub's own alert for lost messages.
+/// does the alert about one of the hub's servers.
 #[tokio::test]
 async fn pagers_page_for_blind_watcher_while_a_site_is_down() {
     let mut site = Site::prepare("pager").await;
@@ -372,11 +372,11 @@ async fn pagers_page_for_blind_watcher_while_a_site_is_down() {
     let group = |name, answering| with(&healthy["groups"][0], json!({"name": name, "answering": answering}));
     let alert = json!({"check": "META_101", "group": "edge", "name": "_", "state": "firing",
         "severity": "critical", "incident": "i", "seq": 1, "since": "2026-11-23T09:40:15.417Z"});
-    let active = [with(&alert, json!({"check": "META_109", "group": "hub", "incident": "j"})), alert];
+    let active = [with(&alert, json!({"check": "META_001", "group": "hub", "incident": "j"})), alert];
     let alerting =
         with(&healthy, json!({"status": "alerting", "calm": false, "incidents": 2, "active": active}));
     for (step, groups, changes) in [
-        ("the only group is lost", json!([group("edge", 0)]), &["+META_101/edge", "+META_109/hub"][..]),
+        ("the only group is lost", json!([group("edge", 0)]), &["+META_101/edge", "+META_001/hub"][..]),
         (
             "a blind watcher",
             json!([group("edge", 0), group("hub", 0)]),

@@ -328,6 +328,35 @@ fn watcher_that_sees_no_peers_resolves_no_alerts() {
 }
 
 #[test]
+fn only_alerts_about_the_outage_of_every_group_cover_a_blind_watcher() {
+    let cases: [(&[u64], &[&str], bool); 7] = [
+        (&[0], &["META_006"], false),
+        (&[0], &["META_101"], false),
+        (&[0], &["META_001", "META_001"], false),
+        (&[2], &["META_001"], false),
+        (&[0], &["META_001"], true),
+        (&[0], &["META_104", "META_107", "META_109"], true),
+        (&[0, 0], &["META_006"], true),
+    ];
+    for (answering, checks, is_blind) in cases {
+        let alert = |check: &&str| Event { check: (*check).to_owned(), ..event("a", 1, State::Firing) };
+        let open = Vec::from_iter(checks.iter().map(alert));
+        let beat = heartbeat_with_groups(answering, &Vec::from_iter(&open));
+        assert_eq!(beat.is_blind(), is_blind, "{answering:?} {checks:?}");
+    }
+}
+
+#[test]
+fn hung_disks_page_while_another_server_is_down() {
+    let (mut harness, down) = (watching(), event("a", 1, State::Firing));
+    harness.publish(&down);
+    harness.pass(120, Some(&heartbeat_with_groups(&[2], &[&down])));
+    assert_eq!(harness.triggers_of(QUIET), [0; 0]);
+    harness.pass(70, Some(&heartbeat_with_groups(&[0], &[&down])));
+    assert_eq!(harness.at_pagerduty(), (vec!["metawatch.a".to_owned(), QUIET.to_owned()], false));
+}
+
+#[test]
 fn system_without_meta_group_does_not_page() {
     let mut harness = with_audiences();
     harness.pass(130, Some(&heartbeat_with_groups(&[], &[])));

@@ -316,15 +316,6 @@ fn alert_explains_that_watcher_credentials_were_rejected() {
 }
 
 #[test]
-fn only_an_alert_about_an_outage_covers_a_blind_watcher() {
-    for (check, is_blind) in [("META_006", false), ("META_104", true), ("META_107", true), ("META_109", true)]
-    {
-        let open = Event { check: check.to_owned(), ..event("a", 1, State::Firing) };
-        assert_eq!(heartbeat(0, "unknown", &[&open]).is_blind(), is_blind, "{check}");
-    }
-}
-
-#[test]
 fn advice_for_blind_watcher_mentions_stalled_storage() {
     let message = Message::of(r#"{"type":"io.metawatch.forward.v1.quiet","state":"firing"}"#);
     assert!(serde_json::to_value(message).unwrap()["advice"].to_string().contains("stalled storage"));

@@ -41,15 +41,23 @@ impl Heartbeat {
         }
     }
 
-    /// Whether the watcher can't reach any peer, and has raised no critical alert that reports this outage.
-    /// An unreachable site (META_101) can stay down for days, so its alert covers only its own group, and not
-    /// a later outage of the others. An alert about streams or routes covers no outage of the servers.
+    /// Whether the watcher can't reach any peer, and its alerts don't report that outage for every group. A
+    /// server or a site can stay down for days, so its alert must not hide a later outage of the others.
     pub(crate) fn is_blind(&self) -> bool {
-        let is_outage = |check: &str| [code::META_001, code::META_006, code::META_101].contains(&check);
-        let critical =
-            || self.active.iter().filter(|it| it.severity == Severity::Critical && is_outage(&it.check));
-        let every_group_pages = self.groups.iter().all(|group| critical().any(|it| it.group == group.name));
-        self.no_peer_responds() && !critical().any(|it| it.check != code::META_101 || every_group_pages)
+        self.no_peer_responds()
+            && (self.groups.is_empty() || !self.groups.iter().all(|group| self.reports_outage_of(group)))
+    }
+
+    /// Whether critical alerts say that a group is unreachable or has lost its quorum. If all its servers have
+    /// disabled JetStream, only META_001 does, once for each peer.
+    fn reports_outage_of(&self, group: &EventGroup) -> bool {
+        let count = |check: &str| {
+            self.incidents_in(group)
+                .filter(|it| it.check == check && it.severity == Severity::Critical)
+                .count()
+        };
+        count(code::META_006) + count(code::META_101) > 0
+            || count(code::META_001) as u64 >= group.quorum.unwrap_or(1)
     }
 
     /// Whether a group is unreachable and none of its peers is suspected of being offline. A group whose
