@@ -13,7 +13,7 @@ use crate::base::text::{join_some, shortened};
 use crate::decide::asset_text::{describe_asset_counts, describe_condition, some_names};
 use crate::message::{Availability, Severity};
 use crate::observe::asset_snapshot::AssetKey;
-use crate::observe::inventory::{BROKEN_AFTER, Inventory, Placement};
+use crate::observe::inventory::{BROKEN_AFTER, Inventory, Placement, ReplicaHost};
 use crate::observe::replication::{AssetCondition, ReplicaState};
 use crate::observe::view::{Answer, GroupView};
 
@@ -153,12 +153,15 @@ impl<'a> GroupInventory<'a> {
         if is_down { placement.totals().0 * self.cannot_write(placement).count().max(1) as u64 } else { 0 }
     }
 
-    /// Whether it is certain that no stream has a critical fault. A peer that could not write
-    /// must be back online first.
+    /// Whether it is certain that no stream has a critical fault. A peer that could not write must be back online
+    /// first. One that has returned with a broken replica must list it again, because a restart may repair nothing.
     fn rules_out_critical(&self) -> bool {
         let Inventory { hosts, placements, .. } = self.inventory;
         let is_accounted_for = |peer: PeerId| {
-            self.online.contains(&peer) || hosts.get(&peer).is_some_and(|host| !host.could_not_write)
+            let may_be_broken = |host: &ReplicaHost| {
+                host.could_not_write || (host.had_broken && self.serving.contains(&peer))
+            };
+            self.online.contains(&peer) || hosts.get(&peer).is_some_and(|host| !may_be_broken(host))
         };
         self.group.led
             && self.group.members().all(|peer| is_accounted_for(peer.id))

@@ -174,8 +174,10 @@ pub(super) fn false_resolutions(record: &Record) -> Vec<Finding> {
             }
             // A new incident can replace this one, and an offline server's alert takes over its streams.
             "META_107" => {
-                let is_replaced =
-                    |(then, it): &(f64, Value)| it["state"] == "firing" && (then - at).abs() < LAG;
+                let is_replaced = |(then, it): &(f64, Value)| {
+                    let is_as_severe = it["severity"] == "critical" || event["severity"] != "critical";
+                    it["state"] == "firing" && is_as_severe && (then - at).abs() < LAG
+                };
                 let mut named = previous.into_iter().flat_map(|event| record.named_in(event));
                 named.any(|asset| record.was_down(asset, Span(at - LAG, at + LAG)))
                     && !record.events.iter().any(is_replaced)

@@ -113,6 +113,25 @@ fn missing_replica_warning_stays_open_until_repair() {
 }
 
 #[test]
+fn page_outlasts_a_restart_until_the_server_lists_the_repaired_stream() {
+    let mut watcher = watching_files("2.15.4", &[("R2", &[2, 3]), ("R3", &[1, 2, 3])]);
+    watcher.cluster.change_all("R2", "/cluster/leader", Value::Null);
+    watcher.cluster.restarts.push(2);
+    assert_eq!(severities_of("META_107", &watcher.run(60)), ["firing critical"]);
+    watcher.cluster.dead.insert(3);
+    let mut events = watcher.run(30);
+    (watcher.cluster.dead, watcher.ignores_refresh) = ([].into(), [3].into());
+    watcher.cluster.restarts.push(3);
+    events.extend(watcher.run(10));
+    watcher.ignores_refresh.clear();
+    events.extend(watcher.run(60));
+    let changes = severities_of("META_107", &events);
+    assert!(changes.iter().all(|it| it == "firing critical"), "{changes:?}");
+    watcher.cluster.changes.clear();
+    assert_eq!(severities_of("META_107", &watcher.run(40)), ["resolved critical"]);
+}
+
+#[test]
 #[ignore = "slow: tests/run runs it"]
 fn message_loss_detected_after_takeover() {
     let mut first = Watcher::new(world());
