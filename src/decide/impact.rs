@@ -77,7 +77,7 @@ pub(crate) struct AssetReport {
     /// The responding peers that are not known to have caught up.
     pub(crate) catch_up: BTreeMap<PeerId, CatchUp>,
     pub(crate) online: BTreeSet<PeerId>,
-    /// The peers that have dropped out of the meta group but are running, so that some of their replicas may work.
+    /// The peers that aren't online but may be running, so that some of their replicas may work.
     running: BTreeSet<PeerId>,
     /// The peers that did not list their streams but are not known to be offline, with their names.
     pub(crate) unresponsive: BTreeMap<PeerId, String>,
@@ -179,7 +179,7 @@ impl AssetReport {
     fn new(
         inventory: &Inventory,
         group: &GroupView,
-        [online, running]: [BTreeSet<PeerId>; 2],
+        [online, mut running]: [BTreeSet<PeerId>; 2],
         names: bool,
         now: Stamp,
     ) -> Self {
@@ -201,6 +201,10 @@ impl AssetReport {
         let flawed = inventory.placements.iter().flat_map(|placement| placement.condition.flaws.keys());
         let labels = flawed.map(|peer| (*peer, group.label_of(*peer))).collect();
         let unresponsive = unresponsive::peers(inventory, group, &online);
+        // A peer that is in no list is only silent. Nothing shows that it has failed while the others follow a leader.
+        if group.followed {
+            running.extend(unresponsive.keys().filter(|peer| !online.contains(peer)));
+        }
         let mut report = Self {
             impact,
             catch_up,

@@ -66,6 +66,24 @@ fn impact_names_silent_peers_without_peer_list() {
     }
 }
 
+/// The command has a watcher's inventory. It cannot tell whether s2 is running until the follower has lost its leader.
+#[test]
+fn streams_of_an_unlisted_peer_only_may_be_down_while_a_silent_leader_is_followed() {
+    for (is_leaderless, down) in [(false, &[][..]), (true, &["APP/ON2"])] {
+        let cluster = FakeCluster::new(3, &[("ON2", &[2])]);
+        let mut watcher =
+            Watcher::new(FakeCluster { connected_to: "s3", followers_list_peers: false, ..cluster });
+        watcher.run(3);
+        (watcher.cluster.mute, watcher.cluster.leaderless) = ([1, 2].into(), is_leaderless);
+        let mut command = Watcher::new(watcher.cluster.clone());
+        let saved = serde_json::from_value(json!(watcher.pipeline.keeper().inventories())).unwrap();
+        command.pipeline.keeper().adopt(saved, watcher.cluster.now);
+        command.run(2);
+        assert_eq!(command.names(Availability::Unavailable), down);
+        assert_eq!(command.report().possibly_unavailable().len(), 1 - down.len());
+    }
+}
+
 #[test]
 fn streams_on_a_running_server_outside_the_meta_group_only_may_be_down() {
     for (is_running, label, certain) in [(true, "May be down", 0), (false, "Down", 1)] {
