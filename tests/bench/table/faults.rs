@@ -39,6 +39,10 @@ async fn restart(
 ) -> io::Result<()> {
     for server in servers.chunks(1) {
         let turn = system.stopping.lock().await;
+        // Another server may just have been stopped after an OK, and its memory streams must refill first.
+        let others =
+            system.recorder.get().stops.iter().rfind(|it| it.server != server[0]).map(|it| it.down.1);
+        pause(others.map_or(0.0, |back| (back + 20.0 - system.recorder.now()).max(0.0))).await;
         let stopped = system.take_down(Effect::Stopped, server, "TERM").await?;
         while_stopped(server).await?;
         system.end(stopped).await?;

@@ -160,7 +160,8 @@ fn is_justified(record: &Record, page: &Page) -> bool {
     // Stops one after another never cost a quorum, so the faults must have held at the same moment.
     let most_at_once =
         |effects, span| touches(effects, span).any(|it| most(effects, Span(it.span.0, it.span.0)));
-    let all_gone = |span| domains.iter().any(|it| record.peers(it, at).all(|it| record.was(it, &GONE, span)));
+    let all_gone =
+        |span: Span| domains.iter().any(|it| record.peers(it, span.0).all(|it| record.was(it, &GONE, span)));
     let has_no_leader = |domain: &&str| {
         let api = api_of(domain);
         let mut failures = record.failures(&api).filter(|(_, it)| it.overlaps(last(SHORTLY)));
