@@ -176,7 +176,11 @@ pub(super) fn false_resolutions(record: &Record) -> Vec<Finding> {
             "META_107" => {
                 let is_replaced = |(then, it): &(f64, Value)| {
                     let is_as_severe = it["severity"] == "critical" || event["severity"] != "critical";
-                    it["state"] == "firing" && is_as_severe && (then - at).abs() < LAG
+                    let has_ended = *then < *at
+                        && latest
+                            .get(text(&it["incident"]))
+                            .is_some_and(|(_, last)| last["state"] == "resolved");
+                    it["state"] == "firing" && is_as_severe && !has_ended && (then - at).abs() < LAG
                 };
                 let mut named = previous.into_iter().flat_map(|event| record.named_in(event));
                 named.any(|asset| record.was_down(asset, Span(at - LAG, at + LAG)))
