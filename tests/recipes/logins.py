@@ -52,7 +52,7 @@ def password(hosts: Hosts) -> None:
 
 def credentials(hosts: Hosts) -> None:
     recipe = next(block for block in BLOCKS if block.startswith("sh\nnsc add user")).removeprefix("sh\n")
-    shell(f"nsc add operator --sys --name O\n{recipe}")
+    shell(f"nsc add operator --alg ed25519 --sys --name O\n{recipe}")
     operator = shell("nsc generate config --nats-resolver --sys-account SYS")
     hosts.configure(operator.replace("'./jwt'", "$server_name"))
     hosts.watch("--creds nats.creds")

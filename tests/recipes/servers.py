@@ -36,7 +36,7 @@ accounts {{
 system_account: SYS
 """
 OPERATOR_SETUP = f"""
-nsc add operator --sys --name trial &&
+nsc add operator --alg ed25519 --sys --name trial &&
 nsc add account APP &&
 nsc edit account APP --js-disk-storage {MAX_FILE} --js-mem-storage -1 &&
 nsc add user --account APP app && nsc generate creds --account APP --name app --output-file app.creds &&

@@ -49,7 +49,7 @@ impl OperatorCluster {
         let reaper = Reaper::start(home.path()).unwrap();
         let mut cluster = Self { urls, processes: BTreeMap::new(), reaper, home };
         cluster.run(&format!(
-            "nsc add operator --sys --name O
+            "nsc add operator --alg ed25519 --sys --name O
             nsc edit operator --account-jwt-server-url {}
             nsc generate creds --account SYS --name sys --output-file sys.creds
             nsc add account --name APP

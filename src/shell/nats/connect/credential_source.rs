@@ -217,6 +217,13 @@ fn place(what: &str, source: &SecretSource) -> String {
 }
 
 fn pair(seed: &str, place: &str) -> Result<KeyPair, Failure> {
+    // nsc 2.16 creates such seeds for the users of a new operator, and the library cannot sign with them.
+    if seed.starts_with("SUPQ") {
+        let hint =
+            "create the user with `nsc add user --alg ed25519`, which a post-quantum account accepts too";
+        let message = format!("{place}: post-quantum (ML-DSA) user keys are not supported");
+        return Err(Failure::new(FailureKind::Config, message, hint));
+    }
     // Discard the library's error, which wouldn't help and might leak the seed.
     KeyPair::from_seed(seed).map_err(|_| bad_seed(place))
 }
@@ -314,6 +321,12 @@ mod tests {
             checked(Auth::Creds(SecretSource::File("/nowhere/a.creds".into()))).await.expect_err("no file");
         assert_eq!(failure.kind(), FailureKind::Config);
         assert!(failure.to_string().contains("/nowhere/a.creds"), "{failure}");
+    }
+
+    #[test]
+    fn post_quantum_seed_is_refused_by_name() {
+        let failure = pair(&format!("SUPQ2{}", "A".repeat(56)), "the seed").expect_err("no key pair");
+        assert!(failure.to_string().contains("post-quantum (ML-DSA)"), "{failure}");
     }
 
     #[tokio::test]
