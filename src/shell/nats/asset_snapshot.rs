@@ -2,8 +2,8 @@
 //! a sample, or by a command that has found all of them healthy.
 //!
 //! A server disconnects a client whose backlog exceeds `max_pending`, so a large reply could interrupt
-//! polling. The lists therefore use a separate connection. They are also decoded on another thread, so that
-//! they don't delay the epochs.
+//! polling. The lists therefore use a separate connection, unless a watcher cannot open one. They are also
+//! decoded on another thread, so that they don't delay the epochs.
 //!
 //! An *asset* is a stream or a consumer, and a *snapshot* combines the asset lists of several servers. A
 //! *sample* reads the replicas' message counts on several servers at the same moment, so that they can be
