@@ -293,7 +293,11 @@ impl Forward {
             (it.incidents.expected(), system)
         };
         let before = saved(&self.systems);
-        if !blind::handle_if_blind(heartbeat, &mut self.systems, now) {
+        if blind::handle_if_blind(heartbeat, &mut self.systems, now) {
+            // No second heartbeat confirms these, so hold them in case their events are on the way.
+            let missed = self.systems.incidents.missed_in_blind(heartbeat, self.systems.uptime(now));
+            self.route_missed(missed, heartbeat, Arrival::Late, now);
+        } else {
             self.apply_heartbeat(heartbeat, now);
         }
         self.router.revision += u64::from(saved(&self.systems) != before);
@@ -317,20 +321,29 @@ impl Forward {
         // Resolutions wait for a fresh heartbeat from their system. If the system's ID has changed, none will
         // arrive under the old ID, so stop waiting for it.
         self.systems.forget_evidence(self.are_heartbeats_denied, self.rules.keep, now);
-        for Missed { incident, before } in learned.missed {
-            let missed = Notification { before, ..Notification::of_incident(&incident, heartbeat, now) };
-            // The notification's ID is built from the incident's `seq`. Heartbeats can resolve and reopen an
-            // incident without changing `seq`, so make the ID unique, or receivers may drop the post as a
-            // duplicate.
-            let may_be_known = before == Some(State::Resolved) || incident.state == State::Resolved;
-            let missed = if may_be_known { missed.with_unique_id(now) } else { missed };
-            self.router.hold_if_late(missed, Arrival::AfterGap, &mut self.systems, now);
-        }
+        self.route_missed(learned.missed, heartbeat, Arrival::AfterGap, now);
         let Heartbeat { system, monitor, timestamp, .. } = heartbeat;
         if !self.systems.incidents.is_late(system, &monitor.instance, timestamp, uptime) {
             let watched = self.systems.record_heartbeat(heartbeat, now);
             self.router.deferred.count_wait(heartbeat, watched, &self.systems, now);
             self.router.reconcile(heartbeat, &mut self.systems, now);
+        }
+    }
+
+    /// Routes the changes that a heartbeat shows, and whose events never arrived.
+    fn route_missed(&mut self, missed: Vec<Missed>, heartbeat: &Heartbeat, arrival: Arrival, now: Stamp) {
+        for Missed { incident, before } in missed {
+            let missed = Notification {
+                before,
+                has_gap: true,
+                ..Notification::of_incident(&incident, heartbeat, now)
+            };
+            // The notification's ID is built from the incident's `seq`. Heartbeats can resolve and reopen an
+            // incident without changing `seq`, so make the ID unique, or receivers may drop the post as a
+            // duplicate.
+            let may_be_known = before == Some(State::Resolved) || incident.state == State::Resolved;
+            let missed = if may_be_known { missed.with_unique_id(now) } else { missed };
+            self.router.hold_if_late(missed, arrival, &mut self.systems, now);
         }
     }
 

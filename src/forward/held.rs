@@ -72,7 +72,7 @@ impl HeldNotifications {
         let (incident, is_resolution) =
             (notification.incident.clone(), notification.state == State::Resolved);
         notification.is_already_over = arrival == Arrival::AlreadyOver;
-        notification.has_gap = arrival == Arrival::AfterGap || notification.is_already_over;
+        notification.has_gap |= arrival == Arrival::AfterGap || notification.is_already_over;
         // Drop a held notification that was inferred from heartbeats, now that the real event has arrived on
         // time. Heartbeats can arrive first, because the watcher replicates an event to its standbys before
         // publishing it.

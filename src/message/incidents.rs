@@ -397,6 +397,20 @@ impl Incidents {
         Learned { missed, back, formerly, other_sender: competitor.or(other_sender), too_many: false }
     }
 
+    /// Returns the open incidents in a blind heartbeat whose latest event was missed. The sender sees no peer,
+    /// so it can't show that an incident has resolved, or that a resolution was wrong.
+    pub(crate) fn missed_in_blind(&mut self, heartbeat: &Heartbeat, now: Duration) -> Vec<Missed> {
+        let Heartbeat { system, monitor, timestamp, .. } = heartbeat;
+        if !self.follows(system) || self.is_late(system, &monitor.instance, timestamp, now) {
+            return Vec::new();
+        }
+        let mut reported = self.changes_in(heartbeat, now);
+        reported.retain(|shown| {
+            shown.state != State::Resolved && self.get(&shown.incident).is_none_or(|it| it.seq < shown.seq)
+        });
+        reported.into_iter().map(|incident| self.record_missed(incident, heartbeat, now)).collect()
+    }
+
     /// How many heartbeats were ignored because 64 other systems were tracked already.
     pub fn unfollowed(&self) -> u64 {
         self.unfollowed

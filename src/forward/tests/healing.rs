@@ -357,6 +357,32 @@ fn hung_disks_page_while_another_server_is_down() {
 }
 
 #[test]
+fn new_forwarder_pages_for_the_alerts_of_a_blind_watcher() {
+    let (mut harness, down) = (with_audiences(), event("a", 1, State::Firing));
+    harness.pass(14, Some(&heartbeat_with_groups(&[0], &[&down])));
+    assert_eq!(harness.triggers_of("metawatch.a"), [12]);
+    harness.pass(60, Some(&heartbeat_with_groups(&[0], &[])));
+    harness.assert_open(&["metawatch.a", QUIET]);
+    harness.pass(30, Some(&heartbeat_with_groups(&[3], &[])));
+    harness.assert_open(&[]);
+}
+
+#[test]
+fn blind_heartbeat_neither_repeats_nor_reopens_an_alert() {
+    let (mut harness, down) = (watching(), event("a", 1, State::Firing));
+    let blind = heartbeat_with_groups(&[0], &[&down]);
+    harness.pass(2, Some(&blind));
+    harness.publish(&down);
+    let published_at = harness.now;
+    harness.pass(20, Some(&blind));
+    harness.publish(&event("a", 2, State::Resolved));
+    harness.pass(20, Some(&blind));
+    harness.pass(10, Some(&heartbeat_with_groups(&[3], &[])));
+    assert_eq!(harness.triggers_of("metawatch.a"), [published_at]);
+    harness.assert_open(&[]);
+}
+
+#[test]
 fn system_without_meta_group_does_not_page() {
     let mut harness = with_audiences();
     harness.pass(130, Some(&heartbeat_with_groups(&[], &[])));
