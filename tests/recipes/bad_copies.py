@@ -125,7 +125,7 @@ async def restore_with_bad_archives(operator: Operator) -> None:
     await expect(True, last)
     await servers.run("tar -C s3 -czf no-blocks --exclude 'LIMITS_file_1/msgs/*' jetstream")
     await servers.run("tar -C s3 -czf no-directory --exclude JOBS_file_3 jetstream")
-    await operator.gate("s3")
+    await servers.run(block("write-error", "failing_disk"))
     await servers.stop("s3")
     await asyncio.to_thread(Disk(servers.store("s3")).repair)
     await expect(False, save, "CUT=1024")

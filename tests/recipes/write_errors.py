@@ -108,8 +108,26 @@ async def rebuild(operator: Operator, server: str, stream: str, complete: str) -
     operator.notes.append(f"{stream} was rebuilt on {server}")
 
 
+async def reset_corrupt_consumers(operator: Operator, server: str) -> None:
+    """Follows the runbook for the consumers whose state files the server couldn't read at its last start."""
+    servers = operator.servers
+    log = (servers.folder / f"{server}.log").read_text().rpartition("Starting nats-server")[2]
+    corrupt = sorted(set(re.findall(r"'APP > (\S+) > (\S+)': error creating store .* corrupt state file", log)))
+    async with operator.protecting_interest_streams():
+        await operator.gate(server)
+        await servers.stop(server)
+        for stream, consumer in corrupt:
+            await servers.run(f"mv {server}/jetstream/APP/streams/{stream}/obs/{consumer} {server}-{stream}-{consumer}")
+        await servers.start(server)
+        await wait_for_catch_up(operator)
+    operator.notes.append(f"{len(corrupt)} corrupt consumers were moved away on {server}")
+
+
 async def finish(operator: Operator, has_lost_messages: bool = False) -> None:
-    """Rebuilds any replica with a gap. On 2.12.8, a replica can skip the message that it failed to store."""
+    """Rebuilds any replica with a gap. On 2.12.8, a replica can skip the message that it failed to store.
+
+    A file that was being written when the disk failed can hold zeros afterwards.
+    """
 
     async def only_the_loss_blocks() -> bool:
         is_allowed, answer = await operator.servers.attempt("metawatch ok-to-stop --any --keep-messages=false")
@@ -122,6 +140,9 @@ async def finish(operator: Operator, has_lost_messages: bool = False) -> None:
         for reason in entry["because"]
         if " is missing " in reason
     }
+    for server in ALL:
+        if f"{server} has not created its replica" in answer:
+            await reset_corrupt_consumers(operator, server)
     for stream, server in sorted(gaps):
         await rebuild(operator, server, stream, next(other for other in ALL if (stream, other) not in gaps))
     if has_lost_messages:
@@ -138,6 +159,22 @@ async def one_read_only_disk(operator: Operator, restores_only_r1: bool = False)
     r1_streams = tuple(f"jetstream/APP/streams/{stream.name}" for stream in operator.streams(replicas=1))
     await repair(operator, "s3", r1_streams if restores_only_r1 else ("jetstream",))
     await finish(operator)
+
+
+async def corrupt_consumer_replicas(operator: Operator) -> None:
+    """The repaired replicas lead at the end, so a wrong position would lose messages. 2.12.8 repairs them itself."""
+    servers = operator.servers
+    consumers = [(stream.name, name) for stream in operator.streams(replicas=3) for name in ("now", "later")]
+    await asyncio.sleep(SNAPSHOT_WAIT)
+    await operator.gate("s3")
+    await servers.stop("s3")
+    for stream, name in consumers:
+        (servers.store("s3") / f"jetstream/APP/streams/{stream}/obs/{name}/o.dat").write_bytes(bytes(26))
+    await servers.start("s3")
+    await operator.expect_refusal("s1", "s3 has not created its replica")
+    await finish(operator)
+    for stream, name in consumers:
+        await operator.let_lead("s3", "consumer", stream, name)
 
 
 async def may_stop(operator: Operator, server: str) -> bool:
@@ -259,6 +296,7 @@ WRITE_ERROR_RECIPES = {
     "open-files-election": Recipe(partial(no_descriptors, has_election=True), streams=FILE_STREAMS),
     "read-only": Recipe(one_read_only_disk, streams=STREAMS, disks=("s3",)),
     "read-only-r1": Recipe(partial(one_read_only_disk, restores_only_r1=True), streams=STREAMS, disks=("s3",)),
+    "corrupt-consumer": Recipe(corrupt_consumer_replicas, streams=FILE_STREAMS, since=(2, 15)),
     "two-read-only": Recipe(several_read_only_disks, streams=FILE_STREAMS, disks=("s2", "s3")),
     "two-read-only-memory": Recipe(several_read_only_disks, streams=STREAMS, disks=("s2", "s3")),
     "two-read-only-meta": Recipe(
