@@ -35,7 +35,7 @@ class Site:
         self.folder.mkdir()
         (self.folder / "password").write_text("metawatch")
         self.urls = [f"nats://{self.host(server)}:4222" for server in SERVERS]
-        self.processes, self.sidecars, self.proxies, self.writers = {}, {}, [], []
+        self.processes, self.sidecars, self.started, self.proxies, self.writers = {}, {}, [], [], []
         self.crashing, self.cut_off, self.slow = set(), set(), set()
         self.acks = {stream: {} for stream in STREAMS}
         self.chart_accounts = self.reloader = None
@@ -173,6 +173,8 @@ class Site:
             await self.plane.api("DELETE", f"/apis/apps/v1/namespaces/{self.name}/{kind}")
         for proxy in self.proxies:
             proxy.close()
+        aborted = [log for log, process in self.started if process.returncode == -signal.SIGABRT]
+        assert not aborted, f"a process has aborted, as it does at its memory limit: see {aborted}"
 
     async def connect(self, urls):
         return await nats.connect(

@@ -88,11 +88,19 @@ class Pod:
                 await self.process.wait()
         await self.kubelet.plane.api("DELETE", self.path, {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}})
 
+    async def start(self, container, words, log, variables):
+        """Starts a process under its container's memory limit. A failed allocation aborts it, which fails the test."""
+        if limit := container.get("resources", {}).get("limits", {}).get("memory"):
+            words = ["prlimit", f"--data={int(limit.removesuffix('Mi')) << 20}", *words]
+        process = await spawn(words, log, variables)
+        self.site.started.append((log, process))
+        return process
+
     async def start_sidecar(self):
         for container in self.spec["containers"][1:]:
             if container["name"] == "metawatch":
                 words, log = [os.environ["METAWATCH"], *container["args"]], self.log.with_suffix(".sidecar.log")
-                return await spawn(words, log, self.variables(container))
+                return await self.start(container, words, log, self.variables(container))
         return None
 
     async def keep_running(self):
@@ -102,7 +110,7 @@ class Pod:
                 variables = self.variables(self.container) | await self.site.secret_variables(self.container)
                 server = self.is_server and self.site.server_command(self.name)
                 words = server or self.container.get("command") or [os.environ["METAWATCH"], *self.container["args"]]
-                self.process = await spawn(words, self.log, variables)
+                self.process = await self.start(self.container, words, self.log, variables)
                 self.site.processes[self.name] = self.process
                 probing = asyncio.create_task(self.probe())
                 try:
@@ -161,7 +169,7 @@ class Pod:
                     async with self.kubelet.http.get(url) as answer:
                         return answer.status == 200
                 words = [os.environ["METAWATCH"], *probe["exec"]["command"][1:]]
-                process = await spawn(words, self.log, self.variables(self.container))
+                process = await self.start(self.container, words, self.log, self.variables(self.container))
                 try:
                     return await process.wait() == 0
                 finally:

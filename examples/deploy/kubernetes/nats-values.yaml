@@ -1,5 +1,5 @@
 # Values for the official NATS chart (nats/nats) that add a user to the system account, a watcher sidecar to each pod,
-# and one more watcher with a persistent volume. Chart 2.15.4 renders them, and 2.14.2 has run them.
+# and one more watcher with a persistent volume. They are tested with chart 2.15.4.
 #
 # To run deployment.yaml instead, delete `podTemplate` and everything below it from this file, which then adds only the
 # user. The manual's Kubernetes guide compares the two layouts, and has the steps for removing running sidecars.
