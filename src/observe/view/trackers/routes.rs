@@ -180,14 +180,12 @@ impl RouteTracker {
         }
         self.closed_epochs = self.closed_epochs.saturating_add(1);
         self.our_side.on_lost(observation.epoch, silence);
-        if observation.may_be_partitioned {
-            return;
-        }
-        self.state.on_lost(observation.epoch, silence);
-        if self.state.is_lasting() {
-            // Once the connections have stayed closed, their having been open earlier is no longer evidence
-            // that the peer's process is alive.
-            (self.were_held, self.were_lost) = (false, true);
+        // Once the connections have stayed closed, their having been open earlier is no longer evidence that the
+        // peer's process is alive.
+        self.were_held &= !self.our_side.is_lasting();
+        if !observation.may_be_partitioned {
+            self.state.on_lost(observation.epoch, silence);
+            self.were_lost |= self.state.is_lasting();
         }
     }
 
