@@ -39,6 +39,7 @@ class Operator:
     notes: list[str] = field(default_factory=list)
     # The alert events that the watcher has published.
     events: list[dict[str, Any]] = field(default_factory=list)
+    is_protecting: bool = False
 
     def streams(self, kind: str | None = None, replicas: int | None = None) -> list[Stream]:
         streams = self.application.streams + self.application.idle_streams
@@ -273,13 +274,19 @@ class Operator:
 
     @contextlib.asynccontextmanager
     async def protecting_interest_streams(self, keeps_stores: bool = False) -> AsyncIterator[None]:
+        """Within another procedure, the streams stay protected until that one ends, as `verify` says."""
+        if self.is_protecting:
+            yield
+            return
         for stream in self.streams("PAUSED"):
             stream.is_paused = True
         for stream in self.streams("SWITCHED"):
             await self.switch_to_limits(stream)
         # Until the next snapshot of the meta group, a server that replays its log creates them with interest retention.
         await asyncio.sleep(0 if keeps_stores else SNAPSHOT_WAIT)
+        self.is_protecting = True
         yield
+        self.is_protecting = False
         await self.edit(self.streams("SWITCHED"), "--retention interest")
         for stream in self.streams("PAUSED"):
             stream.is_paused = False

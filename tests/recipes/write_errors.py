@@ -108,13 +108,14 @@ async def rebuild(operator: Operator, server: str, stream: str, complete: str) -
     operator.notes.append(f"{stream} was rebuilt on {server}")
 
 
-async def reset_corrupt_consumers(operator: Operator, server: str) -> None:
+async def reset_corrupt_consumers(operator: Operator, server: str, are_down: bool = False) -> None:
     """Follows the runbook for the consumers whose state files the server couldn't read at its last start."""
     servers = operator.servers
     log = (servers.folder / f"{server}.log").read_text().rpartition("Starting nats-server")[2]
     corrupt = sorted(set(re.findall(r"'APP > (\S+) > (\S+)': error creating store .* corrupt state file", log)))
+    ignored = " ".join(f"--ignore APP/{stream}" for stream, _ in corrupt if are_down)
     async with operator.protecting_interest_streams():
-        await operator.gate(server)
+        await operator.gate(f"{server} {ignored}")
         await servers.stop(server)
         for stream, consumer in corrupt:
             await servers.run(f"mv {server}/jetstream/APP/streams/{stream}/obs/{consumer} {server}-{stream}-{consumer}")
@@ -161,6 +162,11 @@ async def one_read_only_disk(operator: Operator, restores_only_r1: bool = False)
     await finish(operator)
 
 
+def corrupt(operator: Operator, server: str, consumers: list[tuple[str, str]]) -> None:
+    for stream, name in consumers:
+        (operator.servers.store(server) / f"jetstream/APP/streams/{stream}/obs/{name}/o.dat").write_bytes(bytes(26))
+
+
 async def corrupt_consumer_replicas(operator: Operator) -> None:
     """The repaired replicas lead at the end, so a wrong position would lose messages. 2.12.8 repairs them itself."""
     servers = operator.servers
@@ -168,11 +174,39 @@ async def corrupt_consumer_replicas(operator: Operator) -> None:
     await asyncio.sleep(SNAPSHOT_WAIT)
     await operator.gate("s3")
     await servers.stop("s3")
-    for stream, name in consumers:
-        (servers.store("s3") / f"jetstream/APP/streams/{stream}/obs/{name}/o.dat").write_bytes(bytes(26))
+    corrupt(operator, "s3", consumers)
     await servers.start("s3")
     await operator.expect_refusal("s1", "s3 has not created its replica")
     await finish(operator)
+    for stream, name in consumers:
+        await operator.let_lead("s3", "consumer", stream, name)
+
+
+async def corrupt_most_consumer_replicas(operator: Operator, broken: tuple[str, ...]) -> None:
+    """The consumers are down. Nobody reads `later` until the end, which stands for stopping their readers."""
+    servers, application = operator.servers, operator.application
+    consumers = [(stream.name, "later") for stream in operator.streams(replicas=3)]
+    # Without an intact replica, nothing can save what an interest stream accepts before the operator is paged.
+    doomed = operator.streams("SWITCHED") if broken == ALL else []
+    await asyncio.sleep(SNAPSHOT_WAIT)
+    for stream in doomed:
+        stream.is_paused = True
+    await asyncio.gather(*(servers.stop(server, signal.SIGTERM) for server in broken))
+    for server in broken:
+        corrupt(operator, server, consumers)
+        await servers.start(server)
+
+    async def is_paged() -> bool:
+        return any((it["check"], it["severity"]) == ("META_107", "critical") for it in operator.events)
+
+    await until("META_107 pages", is_paged)
+    async with operator.protecting_interest_streams(keeps_stores=True):
+        for stream in doomed:
+            stream.is_paused = False
+        await application.writes_again()
+        for server in broken:
+            await reset_corrupt_consumers(operator, server, are_down=True)
+        await finish(operator)
     for stream, name in consumers:
         await operator.let_lead("s3", "consumer", stream, name)
 
@@ -297,6 +331,10 @@ WRITE_ERROR_RECIPES = {
     "read-only": Recipe(one_read_only_disk, streams=STREAMS, disks=("s3",)),
     "read-only-r1": Recipe(partial(one_read_only_disk, restores_only_r1=True), streams=STREAMS, disks=("s3",)),
     "corrupt-consumer": Recipe(corrupt_consumer_replicas, streams=FILE_STREAMS, since=(2, 15)),
+    "corrupt-consumer-two": Recipe(
+        partial(corrupt_most_consumer_replicas, broken=("s2", "s3")), streams=FILE_STREAMS, since=(2, 15)
+    ),
+    "corrupt-consumer-all": Recipe(partial(corrupt_most_consumer_replicas, broken=ALL), streams=FILE_STREAMS, since=(2, 15)),
     "two-read-only": Recipe(several_read_only_disks, streams=FILE_STREAMS, disks=("s2", "s3")),
     "two-read-only-memory": Recipe(several_read_only_disks, streams=STREAMS, disks=("s2", "s3")),
     "two-read-only-meta": Recipe(
