@@ -180,9 +180,8 @@ impl RouteTracker {
         }
         self.closed_epochs = self.closed_epochs.saturating_add(1);
         self.our_side.on_lost(observation.epoch, silence);
-        // Once the connections have stayed closed, their having been open earlier is no longer evidence that the
-        // peer's process is alive.
-        self.were_held &= !self.our_side.is_lasting();
+        // That the connections were open earlier is no evidence that the peer's process is still alive.
+        self.were_held = false;
         if !observation.may_be_partitioned {
             self.state.on_lost(observation.epoch, silence);
             self.were_lost |= self.state.is_lasting();
