@@ -157,6 +157,13 @@ impl StreamRecords {
         self.0.get(key).map(|record| record.restarted(snapshot).collect()).unwrap_or_default()
     }
 
+    /// Whether none of the processes that held a stream's last sequence is in this snapshot.
+    pub(crate) fn has_outlived_its_hosts(&self, key: &AssetKey, snapshot: &AssetSnapshot) -> bool {
+        let is_running =
+            |(peer, run): &(PeerId, Name)| snapshot.servers.get(peer).is_some_and(|it| it.run == *run);
+        self.0.get(key).is_some_and(|record| !record.hosts.is_empty() && !record.hosts.iter().any(is_running))
+    }
+
     pub(crate) fn created_ns(&self, key: &AssetKey) -> Option<i64> {
         self.0.get(key).map(|record| record.created_ns).filter(|ns| *ns > 0)
     }
@@ -223,14 +230,20 @@ impl StreamRecords {
         before: &Self,
         hosting: impl Fn() -> Hosting,
     ) -> Option<(u64, u64)> {
-        let now = StreamRecord::of(stream, snapshot);
+        let mut now = StreamRecord::of(stream, snapshot);
         // Skip mirrors, which fetch lost messages from their origin again.
         let Some(known) = before.0.get(stream.key).filter(|_| !stream.is_mirror) else {
             self.0.insert(stream.key, now);
             return None;
         };
+        let is_led = |peer| snapshot.servers.get(peer).is_some_and(|it| it.has_meta_leader);
+        let has_meta_leader = stream.replicas.keys().any(is_led);
         let Some(lower) = known.fallen_to(stream, &hosting) else {
             if now.sequence >= known.sequence {
+                // A restarted server lists what its store holds, and may drop that once it has a meta leader.
+                if !has_meta_leader && known.restarted(snapshot).next().is_some() {
+                    now.hosts.clone_from(&known.hosts);
+                }
                 self.0.insert(stream.key, now);
             } else {
                 self.keep(stream.key, before);
@@ -247,8 +260,7 @@ impl StreamRecords {
         let is_confirmed = if !stream.in_memory && stream.sequence == 0 && !is_unsafe {
             // A server that is killed just after a deletion creates the stream again from its meta log, and applies
             // the deletion only once it has a meta leader (measured on 2.12.8). That must not page.
-            let has_meta_leader = |peer| snapshot.servers.get(peer).is_some_and(|it| it.has_meta_leader);
-            known.has_fallen && stream.replicas.keys().any(has_meta_leader)
+            known.has_fallen && has_meta_leader
         } else {
             // Applying the Raft log can restore the messages of a replicated stream, so look twice.
             known.has_fallen || stream.replicas.len() == 1 || known.reused_by_leader(stream).is_some()

@@ -127,7 +127,8 @@ impl InventoryBuilder<'_> {
     }
 
     /// Keeps the records of the unlisted streams that no running server has deleted. A stream can look deleted
-    /// for a moment after its server has started with an empty store or was removed, and then return empty.
+    /// for a moment after its server has started with an empty store or was removed, and then return empty. So can
+    /// one that a restarted server drops because the meta log has lost its move.
     pub(super) fn keep_vanished_records(&mut self) {
         let (refresh, snapshot) = (self.refresh, self.snapshot);
         let is_unlisted = |key: &AssetKey| !snapshot.assets.contains_key(key);
@@ -135,6 +136,7 @@ impl InventoryBuilder<'_> {
         let deleted: BTreeSet<AssetKey> = keys
             .filter(|(key, it)| is_unlisted(key) && refresh.would_list(key, it, snapshot))
             .map(|(key, _)| key)
+            .filter(|key| !refresh.before.records.has_outlived_its_hosts(key, snapshot))
             .collect();
         let has_vanished = |key: &AssetKey| is_unlisted(key) && !deleted.contains(key);
         self.records.keep_vanished(&refresh.before.records, self.now_ns, has_vanished);

@@ -279,3 +279,37 @@ fn outdated_replica_is_forgotten_with_its_messages() {
         assert_eq!(watcher.ok_to_stop(&stop(2)).0, Safety::Safe, "{what}");
     }
 }
+
+/// A power cut undoes a move in the meta log. s3 loads the stream, and drops it once there is a meta leader, although
+/// s2 has long deleted its own copy.
+#[test]
+fn stream_that_is_dropped_after_a_restart_and_returns_empty_pages() {
+    for (loaded, is_new, expected) in [(0, false, &PAGE[..]), (1_000, false, &PAGE), (1_000, true, &NOTHING)]
+    {
+        let mut watcher = watching_files("2.15.4", &SINGLES);
+        watcher.cluster.restarts.extend([1, 2, 3]);
+        (watcher.cluster.leaderless, watcher.cluster.dead) = (true, BTreeSet::from([2]));
+        watcher.cluster.store(3, "ON3", [loaded.min(1), loaded, loaded]);
+        assert_eq!(losses(&mut watcher, 15), NOTHING);
+        watcher.cluster.leaderless = false;
+        watcher.cluster.assets.insert("ON3".into(), vec![2]);
+        assert_eq!(losses(&mut watcher, 40), NOTHING);
+        watcher.cluster.dead.clear();
+        watcher.cluster.store(2, "ON3", [0, 0, 0]);
+        if is_new {
+            watcher.cluster.change(2, "ON3", "/created", watcher.cluster.ago(0));
+        }
+        assert_eq!(losses(&mut watcher, 20), expected, "{loaded}, {is_new}");
+    }
+}
+
+#[test]
+fn stream_that_is_deleted_during_a_rolling_restart_may_be_restored_from_an_older_backup() {
+    let mut watcher = watching_files("2.15.4", &[("S", &[1, 2, 3]), ("OTHER", &[1, 2, 3])]);
+    watcher.cluster.restarts.push(3);
+    watcher.cluster.assets.remove("S");
+    assert_eq!(losses(&mut watcher, 40), NOTHING);
+    watcher.cluster.assets.insert("S".into(), vec![1, 2, 3]);
+    store_everywhere(&mut watcher.cluster, "S", 500);
+    assert_eq!(losses(&mut watcher, 40), NOTHING);
+}
