@@ -76,16 +76,16 @@ impl MembershipEvidence<'_> {
     }
 
     /// Adds the remaining peers to a group that was restored from alerts, which name only the affected peers.
-    /// The peers come from the lists in the replies. Up to 2.14 only a leader sends a list, so the responding
-    /// servers themselves are added. Nothing is added if the total would exceed the known size.
+    /// The peers come from the lists in the replies. Up to 2.14 only a leader sends a list, and later a follower
+    /// omits itself, so those servers are added too. Nothing is added if the total would exceed the known size.
     fn learn_remaining_peers(&self, group: &mut GroupHistory) {
         if group.size.is_none_or(|size| group.members.len() as u64 >= size) {
             return;
         }
         let rows = self.members.values().flat_map(|(_, meta)| &meta.rows).map(|row| row.peer);
-        let without_list = self.members.iter().filter(|(_, (_, meta))| meta.rows.is_empty() && meta.size > 0);
-        let without_list = without_list.map(|(id, _)| *id);
-        let all: BTreeSet<PeerId> = rows.chain(without_list).chain(group.members.iter().copied()).collect();
+        let omits_itself = |meta: &Meta| (meta.rows.is_empty() && meta.size > 0) || meta.leader_id.is_some();
+        let unlisted = self.members.iter().filter(|(_, (_, meta))| omits_itself(meta)).map(|(id, _)| *id);
+        let all: BTreeSet<PeerId> = rows.chain(unlisted).chain(group.members.iter().copied()).collect();
         if group.size.is_some_and(|size| all.len() as u64 <= size) {
             group.members = all;
         }
