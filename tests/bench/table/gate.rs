@@ -46,6 +46,16 @@ pub(super) async fn wait_for_ok(system: &System, server: &str) -> io::Result<()>
     // The other step of a pair can lose messages, and that page refuses every stop until it expires.
     let deadline = system.recorder.now() + PATIENCE + TIMED_ALERT_MAX;
     while first_ok(system, &[server.to_owned()], 20, |_| true).await?.is_none() {
+        // It can also empty a store on purpose, and the operator then knows that this server keeps its own.
+        let refusal = ask(system, Some(server), 0).await?;
+        let blocking = system.recorder.get().answers[refusal].json["blocking"].clone();
+        if blocking[0].is_object() && each(&blocking).all(|it| it["losses"] == json!(["empty_store"])) {
+            let words = format!("ok-to-stop {server} --keep-messages=false");
+            let answer = record_answer(system, Some(server), &words).await?;
+            if system.recorder.get().answers[answer].json["code"] == 0 {
+                break;
+            }
+        }
         ensure(system.recorder.now() < deadline, "`ok-to-stop` keeps refusing")?;
         pause(0.5).await;
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 use tokio::sync::Mutex;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::application::{Workload, connect};
 use super::late_replies::Proxies;
@@ -305,8 +305,12 @@ impl System {
         if !pids.is_empty() {
             shell(&format!("kill -{signal} {}", pids.join(" ")), &[]).await?;
         }
-        for mut child in children {
-            if tokio::time::timeout(Duration::from_secs(45), child.wait()).await.is_err() {
+        for (mut child, pid) in children.into_iter().zip(pids) {
+            // A server that isn't ready yet ignores the signal for lame duck mode.
+            if timeout(Duration::from_secs(15), child.wait()).await.is_err() {
+                shell(&format!("kill -{signal} {pid}"), &[]).await?;
+            }
+            if timeout(Duration::from_secs(30), child.wait()).await.is_err() {
                 child.kill().await?;
             }
         }
