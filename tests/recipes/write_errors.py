@@ -207,8 +207,8 @@ async def corrupt_most_consumer_replicas(operator: Operator, broken: tuple[str, 
         for server in broken:
             await reset_corrupt_consumers(operator, server, are_down=True)
         await finish(operator)
-    for stream, name in consumers:
-        await operator.let_lead("s3", "consumer", stream, name)
+    for stream_name, name in consumers:
+        await operator.let_lead("s3", "consumer", stream_name, name)
 
 
 async def may_stop(operator: Operator, server: str) -> bool:
