@@ -524,6 +524,7 @@ fn alerted_groups<'a>(alerts: impl IntoIterator<Item = &'a Alert>) -> Vec<Alerte
         domain: alert.domain.clone(),
         peer: alert.identity.peer.map(|id| (id, alert.subject_name.clone())),
         size: alert.size,
+        suspected_since: (alert.identity.check == code::META_001 && !alert.fired).then_some(alert.since),
     });
     reported.collect()
 }

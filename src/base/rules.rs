@@ -146,9 +146,10 @@ pub(crate) const CATCH_UP_MAX: Duration = Duration::from_mins(2);
 /// How long catch-up traffic can delay a running server's replies to both metawatch and the leader (measured:
 /// 8 s). Responses to metawatch alone can be delayed for longer (measured: 20 s).
 pub(crate) const CATCH_UP_DELAY_MAX: Duration = Duration::from_secs(15);
+/// The longest time that a working server takes to answer `JSZ` (measured: 20 s during a catch-up).
+pub(crate) const JSZ_DELAY_MAX: Duration = Duration::from_secs(20);
 /// How long a running, reachable peer may leave `JSZ` unanswered before it counts as stuck. This is three times
-/// the longest delay of a working server (measured: 20 s during a catch-up), and leaves time to freeze a file
-/// system for a snapshot.
+/// [`JSZ_DELAY_MAX`], and leaves time to freeze a file system for a snapshot.
 pub(crate) const STUCK_MIN: Duration = Duration::from_mins(1);
 /// Replaces [`STUCK_MIN`] if our server's route to the peer is open but idle. A route that drops packets looks
 /// the same until its pings time out (measured: after at most 95 s with the default pings).

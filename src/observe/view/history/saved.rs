@@ -57,6 +57,8 @@ pub(crate) struct AlertedGroup {
     pub(crate) peer: Option<(PeerId, Name)>,
     /// The meta group's last committed size, and its quorum.
     pub(crate) size: Option<(u64, u64)>,
+    /// Since when the peer has been suspected of being offline, if its alert has not fired yet.
+    pub(crate) suspected_since: Option<Stamp>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -384,6 +386,9 @@ impl History {
                 // An alert about a peer without a known name carries the ID as its name.
                 let named = (name.as_str() != id.as_str()).then_some(name);
                 peer.name = peer.name.take().or(named);
+                if let Some(since) = reported.suspected_since {
+                    peer.trackers.change(|trackers| trackers.stuck.resume(now.since(since)));
+                }
             }
             self.put(reported.group, group);
         }

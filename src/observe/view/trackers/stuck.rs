@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use crate::base::name::Name;
-use crate::base::rules::{ROUTE_IDLE_MAX, STUCK_BEHIND_IDLE_ROUTE_MIN, STUCK_MIN};
+use crate::base::rules::{JSZ_DELAY_MAX, ROUTE_IDLE_MAX, STUCK_BEHIND_IDLE_ROUTE_MIN, STUCK_MIN};
 use crate::observe::view::observation::Observation;
 use crate::observe::view::{Answer, Route, Streak, Symptoms};
 
@@ -55,6 +55,13 @@ impl StuckTracker {
         {
             self.reachable_for += elapsed;
         }
+    }
+
+    /// Continues the timer of an earlier watcher, which has suspected the peer for this long. The peer may have
+    /// recovered between the two watchers, so the last [`JSZ_DELAY_MAX`] must always be observed.
+    pub(crate) fn resume(&mut self, suspected_for: Duration) {
+        let inherited = suspected_for.min(STUCK_MIN.saturating_sub(JSZ_DELAY_MAX));
+        self.reachable_for = self.reachable_for.max(inherited);
     }
 
     /// Records a late response, which has shortened the peer's silence to `silence`.
