@@ -159,6 +159,8 @@ pub(super) async fn lose_block(system: &System, servers: &[String]) -> io::Resul
     hold(system, servers, BRIEF).await?;
     system.end(crashed).await?;
     pause(55.0).await;
+    // Scaling down could keep this replica while the other step of a pair has broken a complete one.
+    system.wait_until(2.0 * LONG, || system.claimed.borrow().len() <= servers.len()).await;
     scale_to(system, "ARCHIVE", [1, 3]).await
 }
 

@@ -99,7 +99,11 @@ pub(super) async fn stop_with_copy(
         let [blocking, changing] =
             ["blocking", "changing"].map(|list| system.recorder.get().answers[refusal].json[list].clone());
         // After a crash of its other server, an R2 memory stream can't be saved, so the operator gives it up.
-        if each(&blocking).any(|it| it["broken"] == true && it["losses"] == json!(["only_copy_in_memory"])) {
+        let is_given_up = |it: &Value| it["broken"] == true && it["losses"] == json!(["only_copy_in_memory"]);
+        // After a crash of all its servers, an R3 one elects no leader, which needs the last resort of `several-disks`.
+        let is_leaderless =
+            |it: &Value| it["stream"] == "R3_MEMORY" && it["because"] == json!(["it has no leader"]);
+        if each(&blocking).any(|it| is_given_up(it) || is_leaderless(it)) {
             return Ok(false);
         }
         let saved = each(&blocking)
