@@ -385,7 +385,10 @@ impl<'a> InventoryBuilder<'a> {
 
     /// Returns the record of a server that has listed its assets.
     fn host(&mut self, peer: PeerId, server: &ReportingServer, later: &AssetSnapshot) -> ReplicaHost {
-        let (refresh, run) = (self.refresh, later.servers.get(&peer).map(|it| it.run.clone()));
+        let refresh = self.refresh;
+        // A server that has returned needs both listings, but one failed listing doesn't show that it was offline.
+        let stayed = Some(server).filter(|it| refresh.has_stayed(peer, &it.run));
+        let run = later.servers.get(&peer).or(stayed).map(|it| it.run.clone());
         let known = refresh.before.hosts.get(&peer).filter(|_| refresh.is_member(&peer));
         let earlier = known.filter(|host| host.run == run);
         let backlog =

@@ -26,7 +26,7 @@ fn after_restart(restarted: &[u8]) -> Watcher {
     watcher
 }
 
-fn stop_raft_node(cluster: &mut FakeCluster, server: u8, stream: &str) {
+pub(super) fn stop_raft_node(cluster: &mut FakeCluster, server: u8, stream: &str) {
     cluster.change(server, stream, "/cluster", json!({"name": "c", "leader": format!("s{server}")}));
     cluster.change(server, stream, "/config/num_replicas", 3);
 }

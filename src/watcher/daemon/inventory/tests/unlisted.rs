@@ -28,6 +28,31 @@ fn account_that_loses_jetstream_pages_until_its_servers_restart() {
     assert_eq!(watcher.ok_to_stop(&stop(1)).0, Safety::Safe);
 }
 
+/// The watcher's connection can close during a refresh, when its own server is the first to restart.
+#[test]
+fn failed_listing_does_not_pass_for_a_restart() {
+    for answered in [1, 0] {
+        let (mut watcher, _) = after_account_lost_jetstream();
+        watcher.cluster.without_account.clear();
+        (1..=3).for_each(|server| orphans::stop_raft_node(&mut watcher.cluster, server, "R3"));
+        watcher.run(30);
+        let (view, now) = (watcher.poll().view, watcher.cluster.now);
+        let refresh =
+            InventoryRefresh::new(&view.groups[0], watcher.pipeline.keeper().inventories().values().next());
+        let [earlier, later] = [0, 1].map(|round| {
+            let mute = (2..=3).filter(|_| round >= answered).collect();
+            FakeCluster { mute, ..watcher.cluster.clone() }.snapshot(refresh.begin(now), &refresh.targets)
+        });
+        watcher.pipeline.keeper().refreshed(refresh.finish(&earlier, &later), now);
+        watcher.cluster.restarts.push(1);
+        watcher.cluster.changes.retain(|(server, ..)| *server != 1);
+        assert!(!severities_of("META_107", &watcher.run(60)).concat().contains("resolved"), "{answered}");
+        assert_eq!(watcher.names(Availability::Unavailable), ["APP/R1", "APP/R3"], "{answered}");
+        let (_, text) = watcher.ok_to_stop(&stop(2));
+        assert!(text.contains("s3 stopped its replica") && !text.contains("orphans"), "{answered}: {text}");
+    }
+}
+
 #[test]
 fn reload_during_a_refresh_still_pages() {
     for reloaded_first in [&[][..], &[1], &[3], &[1, 2], &[1, 3]] {
