@@ -15,7 +15,7 @@ pub(super) const CAUSES: &[CauseRule] = &[
     cause(Plain(Kind::DamagedId),            &[InvalidId],                           &[],
               &[|_| sentence("its peer ID is invalid (a valid ID has eight letters and digits)")]),
     cause(ProbableCause::CannotWrite,        &[CannotWrite],                         &[],
-              &[failed_write, still_leads, contact_lost]),
+              &[failed_write, |it| it.peer.symptoms.silence.and_then(|_| silence(it)), still_leads, contact_lost]),
     cause(ProbableCause::ListDisputed,       &[LeaderRepliesConflict],               &[],
               &[conflicting_responses, responds]),
     cause(Plain(Kind::Unlisted),             &[RunsUnlisted],                        &[],

@@ -207,14 +207,21 @@ fn is_in_crash_loop(group: &GroupView, peer: &PeerView, context: &Context<'_>) -
         && context.is_open(&Finding::new(&super::CHECK, group, Some(peer.id), Verdict::Unknown))
 }
 
-/// Returns the meta log write error that the peer reports, if any. The text may be empty.
+/// Returns the meta log write error that the peer has reported, unless its process may have ended. The text may be empty.
 pub(in crate::decide::check) fn write_error<'a>(
     group: &GroupView,
     peer: &PeerView,
     context: &Context<'a>,
 ) -> Option<&'a str> {
     let responds = peer.answer != Answer::None || peer.symptoms.answers_statsz;
-    context.history.meta_health(group, peer.id).filter(|_| responds && peer.member)?.write_error()
+    // The error lasts as long as the process, and so does the risk that a reboot loses its latest messages.
+    let is_paused =
+        (peer.symptoms.routes_held || is_silence_brief(peer, context)) && !peer.is_known_to_be_down();
+    context
+        .history
+        .meta_health(group, peer.id)
+        .filter(|_| (responds || is_paused) && peer.member)?
+        .write_error()
 }
 
 /// Whether a peer that responds to us has been out of contact with its leaders for too long.
