@@ -91,11 +91,6 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
         report: r#"promise 3: forwarder 3 starts, and pages about Server("s1") at Alertmanager, over since 104000 ms"#,
         exception: "starts within seconds of a partition's end",
     },
-    KnownFailure {
-        seeds: &[40417],
-        report: r#"promise 3: forwarder 3 starts, and pages about Server("s2") at Alertmanager, over since 28000 ms"#,
-        exception: "starts within seconds of a partition's end",
-    },
 ];
 
 /// A simulated deployment, and the faults of each of its outages.
