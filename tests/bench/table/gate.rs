@@ -106,8 +106,10 @@ pub(super) async fn stop_with_copy(
         if each(&blocking).any(|it| is_given_up(it) || is_leaderless(it)) {
             return Ok(false);
         }
-        let saved = each(&blocking)
-            .filter(|it| it["losses"] == json!(["failing_disk"]) && it["replicas"].as_u64() < Some(3));
+        // The copy also covers the risk of an empty store, which the other step of a pair may have raised.
+        let covered = [json!(["failing_disk"]), json!(["empty_store", "failing_disk"])];
+        let saved =
+            each(&blocking).filter(|it| covered.contains(&it["losses"]) && it["replicas"].as_u64() < Some(3));
         let fuller = each(&changing).filter(|it| it["may_have_holes"] == true && it["broken"] == true);
         let flag = |name, it: &Value| format!(" --{name}=APP/{}", it["stream"].as_str().unwrap_or_default());
         let flags = saved.map(|it| flag("ignore", it)).chain(fuller.map(|it| flag("accept-difference", it)));

@@ -82,12 +82,15 @@ pub(super) fn missed_outages(record: &Record) -> Vec<Finding> {
         for (client, failure) in record.failures(name).filter(|(_, it)| it.length() >= OUTAGE_MAX) {
             let (holders, due) = (record.holders(name, failure), failure.0 + OUTAGE_MAX);
             // A page about an unrelated server doesn't count, and neither does one for a passing stop.
-            let is_lasting =
-                |it: &Span| it.overlaps(Span(failure.0, failure.0 + SHORTLY)) && it.length() > 30.0;
+            // The client's own server counts even if it fails later, because it then prolongs the failure.
+            let explains =
+                |peer: &str| if peer == client { failure } else { Span(failure.0, failure.0 + SHORTLY) };
+            let is_lasting = |peer: &str, it: &Span| it.overlaps(explains(peer)) && it.length() > 30.0;
             let is_involved = |it: &str| it == client || name.starts_with(API) || holders.contains(it);
             let fits = |Page { check, peer, .. }: &Page| {
                 check != "META_001"
-                    || (is_involved(peer) && record.periods(peer, &IMPAIRED).iter().any(is_lasting))
+                    || (is_involved(peer)
+                        && record.periods(peer, &IMPAIRED).iter().any(|it| is_lasting(peer, it)))
             };
             let fits =
                 |page: &Page| fits(page) && (page.check != "META_109" || record.page_names(page, name));
