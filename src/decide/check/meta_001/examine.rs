@@ -207,7 +207,8 @@ fn is_in_crash_loop(group: &GroupView, peer: &PeerView, context: &Context<'_>) -
         && context.is_open(&Finding::new(&super::CHECK, group, Some(peer.id), Verdict::Unknown))
 }
 
-/// Returns the meta log write error that the peer has reported, unless its process may have ended. The text may be empty.
+/// Returns the meta log write error that the peer has reported, unless its process may have ended. The text may
+/// be empty.
 pub(in crate::decide::check) fn write_error<'a>(
     group: &GroupView,
     peer: &PeerView,
